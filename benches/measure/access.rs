@@ -1,4 +1,4 @@
-//! What the check of a caller's rights adds to a request.
+//! Measures the latency that authorization adds to a request.
 //!
 //! One curl sends the requests of all callers that are compared, each caller's on a connection of
 //! its own. They take turns in a random order, so that a drift in the machine's speed affects all
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const ROUNDS: usize = 1_000;
 const WARM_UP_ROUNDS: usize = 10;
-/// The identities of the cluster, each with one grant.
+/// The number of identities in the cluster, each with one grant.
 const IDENTITIES: usize = 1_000;
 /// One identity may have 100 grants, so each of its grants names ten stacks.
 const GRANTS: usize = 100;
@@ -38,7 +38,7 @@ const REQUESTS: [(&str, &str, &str); 4] = [
     ("remove it", "DELETE", "/services/shop_new"),
 ];
 
-/// The requests that a caller makes in one turn, by their places in [`REQUESTS`].
+/// For each phase, the requests that a caller sends in one turn, as indices into [`REQUESTS`].
 const PHASES: [&[usize]; 3] = [&[0], &[1], &[2, 3]];
 
 /// Each manager is a cluster of its own, and only the last has users.
@@ -52,7 +52,7 @@ const WITH_USERS: &str = "manager3";
 struct Caller {
     name: &'static str,
     origin: String,
-    /// A line of curl's configuration.
+    /// The curl configuration that connects this caller to the API.
     login: String,
 }
 
@@ -133,7 +133,7 @@ async fn add_users(hosts: &Hosts) -> Result<Vec<Caller>> {
         let name = format!("team{number}");
         token(&api, &name, vec![deployer(vec![name.clone()])]).await?;
     }
-    // The stack that is asked for comes last, so that a search through the grants takes longest.
+    // Put the requested stack last, which is the worst case for a search through the grants.
     let last = GRANTS * STACKS_PER_GRANT - 1;
     let stack = |number| if number == last { "shop".to_owned() } else { format!("team{number}") };
     let grant =
@@ -147,7 +147,7 @@ async fn add_users(hosts: &Hosts) -> Result<Vec<Caller>> {
     let mut callers = Vec::new();
     for (number, (name, grants)) in logins.into_iter().enumerate() {
         let token = token(&api, &format!("caller{number}"), grants).await?;
-        // Another address makes curl keep another connection.
+        // Give each caller a different address, so that curl keeps a separate connection for each.
         let origin = format!("https://127.0.0.{}:{DEFAULT_PORT}", number + 1);
         let login = format!("insecure\nheader = \"Authorization: Bearer {token}\"");
         callers.push(Caller { name, origin, login });

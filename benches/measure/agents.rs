@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
 const MANAGERS: [&str; 3] = ["manager1", "manager2", "manager3"];
-/// Agents, unless another number is given.
+/// The default number of agents.
 const AGENTS: usize = 5_000;
 const SERVICES_PER_AGENT: usize = 2;
 const TASKS_PER_SERVICE: usize = 15;
@@ -30,7 +30,7 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(100);
 const REST: Duration = Duration::from_secs(10);
 
 pub(crate) async fn measure(agents: Option<usize>) -> Result<()> {
-    // The fourth host's daemon does nothing: the agents live there.
+    // The fourth host only runs the simulated agents. Its own daemon is idle.
     let hosts = Hosts::start(3, 1).await?;
     let outcome = series(&hosts, agents.unwrap_or(AGENTS)).await;
     hosts.finish(outcome).await
@@ -84,7 +84,7 @@ async fn print_cpu_since(
     Ok(())
 }
 
-/// Tells what each manager uses, and returns the memory of the leader.
+/// Prints each manager's idle CPU and memory usage, and returns the leader's memory usage.
 async fn at_rest(hosts: &Hosts) -> Result<Memory> {
     let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
     tokio::time::sleep(REST).await;
@@ -200,9 +200,9 @@ pub(crate) struct Fleet {
 impl Fleet {
     pub(crate) fn start(hosts: &Hosts, addr: &str, token: &str) -> Result<Self> {
         let own = std::env::current_exe()?.display().to_string();
-        // Real agents have CPUs of their own. In a queue behind busy managers, they would
-        // miss their heartbeats. With this priority on all CPUs, they would leave the
-        // managers no time to answer them.
+        // Run the agents at real-time priority, but on only half of the CPUs. Unlike real agents,
+        // they share CPUs with the busy managers, and would miss heartbeats at normal priority. At
+        // real-time priority on all CPUs, they would leave the managers no time to respond.
         let cpus = half_of_the_cpus()?;
         let argv =
             ["taskset", "--cpu-list", &cpus, "chrt", "--rr", "1", &own, "fleet", addr, token];

@@ -1,4 +1,4 @@
-//! Just enough of Docker's API to drive Shoal and its rival alike.
+//! A minimal Docker API client that can drive both Shoal and the engine it is compared with.
 
 use anyhow::{Context as _, Result, bail};
 use http_body_util::{BodyExt, Full};
@@ -20,7 +20,7 @@ const POLL_PERIOD_MAX: Duration = Duration::from_millis(20);
 /// Longest wait for a condition.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The API at one socket.
+/// A client for the Docker API on one socket.
 #[derive(Debug, Clone)]
 pub(crate) struct Api {
     socket: PathBuf,
@@ -41,7 +41,7 @@ impl Api {
         self.call(Method::GET, &format!("{path}?all=1&filters={filters}"), &Value::Null).await
     }
 
-    /// One request on a connection of its own.
+    /// Sends one request on a new connection.
     pub(crate) async fn call(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
         let bytes = self.bytes(method, &format!("{VERSION}{path}"), body).await?;
         Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
@@ -53,7 +53,7 @@ impl Api {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// One request to a path without a version.
+    /// Sends one request to a path without an API version prefix.
     pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
         let stream = UnixStream::connect(&self.socket).await;
         let stream =
@@ -61,7 +61,7 @@ impl Api {
         exchange(stream, method, path, body).await
     }
 
-    /// Declares any service.
+    /// Creates a service from an arbitrary spec.
     pub(crate) async fn declare(&self, spec: &Value) -> Result<()> {
         self.call(Method::POST, "/services/create", spec).await.map(drop)
     }
@@ -76,7 +76,7 @@ impl Api {
         self.call(Method::POST, &path, &spec).await.map(drop)
     }
 
-    /// Declares a service of sleepers that stop at once.
+    /// Creates a service whose containers only sleep, and stop immediately when signalled.
     pub(crate) async fn create_service(&self, service: &Sleepers<'_>) -> Result<()> {
         let mut spec = json!({
             "Name": service.name,
@@ -98,7 +98,7 @@ impl Api {
         self.declare(&spec).await
     }
 
-    /// Declares a service, and waits until all of its tasks run.
+    /// Creates a service, and waits until all of its tasks are running.
     pub(crate) async fn run_service(&self, service: &Sleepers<'_>) -> Result<()> {
         self.create_service(service).await?;
         until("all tasks run", async || {
@@ -108,7 +108,7 @@ impl Api {
         .await
     }
 
-    /// Makes a network across hosts.
+    /// Creates an overlay network.
     pub(crate) async fn create_network(&self, name: &str) -> Result<()> {
         let body = json!({ "Name": name, "Driver": "overlay", "Attachable": true });
         self.create_network_as(&body).await
@@ -186,12 +186,12 @@ pub(crate) struct Sleepers<'a> {
     pub(crate) image: &'a str,
     pub(crate) replicas: usize,
     pub(crate) constraints: &'a [&'a str],
-    /// A network across hosts, and how the service is reached there: `vip` or `dnsrr`.
+    /// The overlay network to attach to, and the service's endpoint mode: `vip` or `dnsrr`.
     pub(crate) network: Option<(&'a str, &'a str)>,
 }
 
 impl<'a> Sleepers<'a> {
-    /// Anywhere, on no network across hosts.
+    /// Describes a service with no placement constraints and no overlay network.
     pub(crate) fn new(name: &'a str, image: &'a str, replicas: usize) -> Self {
         Self { name, image, replicas, constraints: &[], network: None }
     }

@@ -1,5 +1,5 @@
-//! A cluster on a machine with no CPU to spare: no leader may change, no node may be taken
-//! for lost.
+//! Runs a cluster on a machine with saturated CPUs, and checks that the leader never changes and
+//! that no node is marked down.
 
 use crate::api::{Api, Sleepers, list};
 use crate::hosts::{Hosts, IMAGE};
@@ -16,13 +16,13 @@ const SPINNERS: usize = 8;
 const REPLICAS: usize = 10;
 /// The default duration.
 const SECONDS: usize = 600;
-/// How often the cluster is asked.
+/// The interval at which the cluster is polled.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// State that must not change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Seen {
-    /// The leader's host and Raft's term: a leader that comes back has another one.
+    /// The leader's host and its Raft term. The term reveals a re-election of the same host.
     leader: (String, String),
     /// Hosts that are not ready.
     lost: BTreeSet<String>,

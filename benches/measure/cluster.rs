@@ -1,4 +1,5 @@
-//! A service created until all its tasks run, and removed until no container is left.
+//! Measures the time from creating a service until all its tasks run, and from removing it until no
+//! container is left.
 
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -8,18 +9,19 @@ use std::time::{Duration, Instant};
 
 const REPLICAS: [usize; 4] = [1, 10, 50, 100];
 
-/// The network of services that are in one.
+/// The network to which services are attached, in the runs that use a network.
 const NETWORK: &str = "bench";
 
 /// A cluster under measurement: the first node takes the requests.
 pub(crate) struct Subject {
     nodes: Vec<Api>,
     image: String,
-    /// How services are reached in [`NETWORK`], if they are in it.
+    /// The endpoint mode of services in [`NETWORK`], or `None` if they are not attached to it.
     endpoint: Option<&'static str>,
 }
 
-/// Medians are of this many runs after one that is not counted; twice as many for the quick ones.
+/// The number of timed runs per median, after one warm-up run. Quick measurements use twice as
+/// many.
 const TIMES: usize = 5;
 
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
@@ -77,9 +79,10 @@ async fn series(
 }
 
 impl Subject {
-    /// Shoal on `hosts`, which have joined. Creates [`NETWORK`] if the services are to be in it.
+    /// Returns the Shoal cluster on `hosts`, which must have joined already. Creates [`NETWORK`] if
+    /// `on_network` is set.
     pub(crate) async fn on(hosts: &Hosts, on_network: bool) -> Result<Self> {
-        // Through the leader, as with the rival.
+        // Send requests to the leader, as is done for Swarm.
         let leader = hosts.leader().await?;
         let mut names: Vec<_> =
             hosts.cluster.state.hosts.iter().map(|host| host.name.clone()).collect();
@@ -105,7 +108,7 @@ impl Subject {
         let mut removed = Series::default();
         for number in 0..=times {
             let [up, down] = self.once(&format!("b{replicas}-{number}"), replicas).await?;
-            // The first one warms up.
+            // The first run is a warm-up and is not counted.
             if number > 0 {
                 created.push(up);
                 removed.push(down);

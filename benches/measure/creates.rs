@@ -1,5 +1,5 @@
-//! One `create` after another on an overlay that every node has a task in, and the list of all
-//! services right afterwards.
+//! Times consecutive service creations on an overlay network in which every node has a task, and
+//! then a listing of all services.
 //!
 //! The new services have no tasks. Shoal's have virtual IPs. Swarm's have none, since those
 //! need IPVS in the kernel.
@@ -23,7 +23,8 @@ const MANY: usize = 3_000;
 const CREATES: usize = 100;
 const LISTS: usize = 9;
 
-/// `only` names one side. Without it, Swarm is measured too if dockerd is installed.
+/// Runs the benchmark. `only` restricts it to one orchestrator. By default, Swarm is measured too
+/// if dockerd is installed.
 pub(crate) async fn measure(only: Option<&str>, many: Option<usize>) -> Result<()> {
     let many = many.unwrap_or(MANY).max(FEW + CREATES);
     let has_swarm = only == Some("swarm") || std::path::Path::new("/usr/sbin/dockerd").exists();

@@ -7,7 +7,7 @@ use crate::series::Series;
 use anyhow::{Result, ensure};
 use std::path::Path;
 
-/// Builds of each kind, after one that is not counted.
+/// The number of timed builds of each kind, after one warm-up build.
 const TIMES: usize = 5;
 const SOURCE_FILES: usize = 100;
 const SOURCE_FILE_BYTES: usize = 10_000;
@@ -32,7 +32,7 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
     hosts.finish(outcome).await
 }
 
-/// Command lines up to the options of a build.
+/// Returns each builder's command line, to which the build options are appended.
 fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
     let mut builders = Vec::new();
     let mut add = |name, before: &[&str], argv: &[String], after: &[&str]| {
@@ -72,7 +72,8 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
                 std::fs::write(dir.path().join("src/0"), number.to_string())?;
             }
             for (builder, (series, last_id)) in builders.iter().zip(&mut series) {
-                // No builder pays for writing back what another has left.
+                // Flush dirty pages, so that no builder's time includes the writeback of another
+                // builder's data.
                 nix::unistd::sync();
                 let (id, took) = builder.run(&args).await?;
                 if number > 0 {

@@ -1,5 +1,5 @@
-//! Hosts that are lost: how long until their tasks run elsewhere, and until the next write is
-//! acknowledged.
+//! Measures failover after the loss of a host: the time until its tasks run elsewhere, and until
+//! the next write is acknowledged.
 
 use crate::api::{Sleepers, until};
 use crate::figures::record_time;
@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 /// The replicas of the service whose tasks are lost with a host.
 const REPLICAS: usize = 10;
-/// How often a worker is lost.
+/// How many times the loss of a worker is measured.
 const WORKER_TIMES: usize = 5;
-/// How often a leader is lost.
+/// How many times the loss of a leader is measured.
 const LEADER_TIMES: usize = 20;
 
 /// The fault injected into a host.

@@ -1,4 +1,4 @@
-//! Agents without containers: everything of a node but its engine.
+//! Simulated nodes that run the real agent, but no container engine.
 
 use crate::memory::{Memory, cpu_time};
 use anyhow::{Context as _, Result};
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 
-/// Nodes that join at a time.
+/// The maximum number of nodes that join concurrently.
 const JOINS_MAX: usize = 8;
 /// Longest time for the answer to one join.
 const JOIN_MAX: Duration = Duration::from_secs(20);
@@ -45,7 +45,8 @@ fn watch_lag(runtime: &tokio::runtime::Handle) {
     }
 }
 
-/// Answers each line of the input with a line, and ends with the input.
+/// Reads commands from the input, one per line, and replies with one line each. Returns at the end
+/// of the input.
 ///
 /// * `grow COUNT` starts agents until there are that many, and waits for their sessions.
 /// * `leave ADDRESS` waits until all have a session with another manager, and tells when 10, 50, 90
@@ -113,8 +114,8 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
     let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::outgoing())?;
     let ask = || join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX);
     let mut joined = ask().await;
-    // This process shares the CPUs with the managers, and may itself be too late for a
-    // handshake.
+    // Retry the join, because this process shares the CPUs with the managers and may be too slow
+    // for a handshake.
     for _ in 1..JOIN_ATTEMPTS {
         if joined.is_err() {
             joined = ask().await;
@@ -162,7 +163,8 @@ impl AgentClock for Clock {
     }
 }
 
-/// A disk that forgets: a thousand agents on one disk would measure that disk.
+/// An in-memory replacement for an agent's disk. With a thousand agents on one real disk, the
+/// benchmark would measure that disk.
 #[derive(Default)]
 struct Memo(Mutex<Option<Vec<u8>>>);
 
@@ -178,7 +180,7 @@ impl AgentDisk for Memo {
     }
 }
 
-/// Containers that run at once until they are stopped.
+/// A fake container runtime whose containers start instantly and run until they are stopped.
 struct NoContainers {
     stopped: watch::Sender<BTreeSet<ContainerId>>,
 }

@@ -1,5 +1,6 @@
-//! The machine with a floating IP dies: how long until curl on another machine gets an answer
-//! again. keepalived, with its defaults, moves an address between the same proxies.
+//! Measures floating IP failover: the time from the death of the machine that owns the IP until
+//! curl on another machine gets a response again. For comparison, keepalived with its defaults
+//! moves an address between the same proxies.
 
 use crate::api::until;
 use crate::figures::record_time;
@@ -16,7 +17,7 @@ const ADDRESS: &str = "10.99.0.100";
 const CLIENT_NUMBER: u8 = 200;
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// Who moves the address, and from where.
+/// The scenario: which program moves the IP, and which node loses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Case {
     Follower,
@@ -34,7 +35,8 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
     ] {
         let mut took = Series::default();
         for round in 0..times {
-            // Each death gets a new cluster, because a node that has just failed is held back.
+            // Use a new cluster for each round, because a node that has just failed is held back
+            // for a while.
             let mut hosts = Hosts::start(3, 1).await?;
             // The deaths are spread over the second between two heartbeats.
             let phase = Duration::from_secs_f64(round as f64 / times as f64);
@@ -71,11 +73,11 @@ async fn outage(hosts: &mut Hosts, case: Case, phase: Duration) -> Result<Durati
         Ok((has_it && answers(hosts).await?).then_some(()))
     })
     .await?;
-    // A new owner repeats its announcements for five seconds. The measurement is of one at rest.
+    // Wait for a steady state: a new owner of the IP repeats its announcements for five seconds.
     tokio::time::sleep(Duration::from_secs(6) + phase).await;
     let start = Instant::now();
     hosts.host(victim)?.strike()?;
-    // The kernel of a host outlives its processes, so the host also loses its cable.
+    // Also disconnect the host's network link, because its kernel outlives its processes.
     hosts.cluster.switch.set_cable(victim, false).await?;
     while !answers(hosts).await? {
         ensure!(start.elapsed() < OUTAGE_MAX, "the address has not moved");
@@ -111,7 +113,8 @@ fn start_keepalived(hosts: &Hosts, name: &str, is_master: bool) -> Result<Child>
     command.spawn().context("failed to start keepalived")
 }
 
-/// One new connection. An attempt is short, so that the figure does not include TCP's own pauses.
+/// Returns whether a request on a new connection succeeds. The timeout is short, so that the result
+/// does not include TCP's retransmission delays.
 async fn answers(hosts: &Hosts) -> Result<bool> {
     let line =
         format!("curl -fs --noproxy * --connect-timeout 0.1 -m 2 -H Host:web.test {ADDRESS}");

@@ -1,5 +1,5 @@
-//! What one change costs as a network gains services: the time from `create` until the task runs,
-//! and the CPU time of the daemons for one more task of a service.
+//! Measures how the cost of one change grows with the number of services in a network: the time
+//! from `create` until the task runs, and the daemons' CPU time for one more task of a service.
 
 use crate::api::{Api, Sleepers, until};
 use crate::hosts::{Hosts, IMAGE};
@@ -36,7 +36,7 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
     let addresses = json!({ "Config": [{ "Subnet": "10.200.0.0/16" }] });
     api.create_network_as(&json!({ "Name": NETWORK, "Driver": "overlay", "IPAM": addresses }))
         .await?;
-    // With a task on each node, all nodes follow the network.
+    // Run a task on every node, so that all nodes receive the network's updates.
     api.run_service(&in_network("anchor", NODES.into())).await?;
     println!("min / median / max; {NODES} nodes, one of them a manager");
     let mut present = 0;

@@ -7,7 +7,7 @@ use shoal_playground::{Cluster, ClusterOptions, DaemonOptions, Host};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-/// The image that [`Hosts::start`] brings.
+/// The image that [`Hosts::start`] loads onto the hosts.
 pub(crate) const IMAGE: &str = "busybox:latest";
 
 /// The `shoal` program: `SHOAL_BIN`, or beside this program, where cargo puts it.
@@ -29,7 +29,7 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// Switches hosts on; none has joined anything.
+    /// Starts the hosts, without joining them into a cluster.
     pub(crate) async fn start(managers: u8, workers: u8) -> Result<Self> {
         Self::start_with(managers, workers, &[]).await
     }
@@ -65,7 +65,7 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Makes one cluster of them.
+    /// Joins the hosts into one cluster.
     pub(crate) async fn join(&self) -> Result<()> {
         self.cluster.join_all().await?;
         self.wait_whole().await
@@ -85,7 +85,7 @@ impl Hosts {
         Ok(Api::new(host.dir.join("docker.sock")))
     }
 
-    /// Gives the dockerd of a host the files of [`IMAGE`], as an image with this name.
+    /// Imports the files of [`IMAGE`] into a host's dockerd, as an image called `image`.
     pub(crate) async fn import_into_docker(&self, name: &str, image: &str) -> Result<()> {
         let host = self.host(name)?;
         let socket = format!("unix://{}/docker.sock", host.dir.display());
@@ -116,9 +116,9 @@ impl Hosts {
         Ok(Api::new(self.host("manager1")?.dir.join("docker.sock")))
     }
 
-    /// Brings [`IMAGE`] to all hosts, which must have become a Swarm, and returns its id. Swarm
-    /// asks a registry for every task unless the image is named by its id, which must be the same
-    /// on all nodes.
+    /// Loads [`IMAGE`] onto all hosts, which must already form a Swarm, and returns its id. Swarm
+    /// queries a registry for every task unless the image is referenced by its id, which must be
+    /// the same on all nodes.
     pub(crate) async fn bring_image_to_swarm(&self) -> Result<String> {
         let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
             [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
@@ -134,8 +134,8 @@ impl Hosts {
         Ok(id.trim().to_owned())
     }
 
-    /// Brings an image to every node that is nothing but this program, and whose containers run the
-    /// server of updates.
+    /// Imports an image on every node. The image contains only this program, and runs the web
+    /// server that the update benchmarks use.
     pub(crate) async fn import_self(&self, image: &str) -> Result<()> {
         let archive = self.dir.path().join("self.tar");
         let mut tar = tar::Builder::new(std::fs::File::create(&archive)?);
@@ -191,7 +191,8 @@ impl Hosts {
         .await
     }
 
-    /// Removes everything; an error of the measurement counts more than one of the removal.
+    /// Tears down the hosts and returns `outcome`. An error in `outcome` takes precedence over a
+    /// teardown error.
     pub(crate) async fn finish<T>(self, outcome: Result<T>) -> Result<T> {
         if outcome.is_err() {
             for host in &self.cluster.state.hosts {

@@ -1,4 +1,5 @@
-//! What an idle cluster costs: five nodes compared with Swarm, and each node as the cluster grows.
+//! Measures the resource usage of an idle cluster: five nodes compared with Swarm, and each node as
+//! the cluster grows.
 
 use crate::api::{Api, until};
 use crate::figures::record;
@@ -11,12 +12,13 @@ use std::time::{Duration, Instant};
 const MANAGERS: u8 = 3;
 /// The sizes of the growing cluster, in nodes.
 const SIZES: [u8; 3] = [5, 15, 30];
-/// Time for the work of the start to end.
+/// How long to wait for startup activity to end.
 const REST: Duration = Duration::from_secs(15);
-/// Over how long the use of the CPU is taken. It holds one of the full passes that come every 30 s.
+/// The window over which CPU usage is measured. It includes one full pass of the control loops,
+/// which runs every 30 s.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// Without a `part`, both: `five` and `growing`.
+/// Measures one `part`, `five` or `growing`, or both by default.
 pub(crate) async fn measure(part: Option<&str>) -> Result<()> {
     println!("percent of one core, for all processes of the hosts; {MANAGERS} nodes are managers");
     if part != Some("growing") {
@@ -76,7 +78,7 @@ async fn with_service(hosts: &Hosts) -> Result<Vec<f64>> {
     shares(hosts).await
 }
 
-/// The percentage of a core that each host uses once it has come to rest.
+/// Returns the percentage of a core that each host uses once it is idle.
 pub(crate) async fn shares(hosts: &Hosts) -> Result<Vec<f64>> {
     tokio::time::sleep(REST).await;
     let mut processes = Vec::new();

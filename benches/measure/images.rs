@@ -24,7 +24,7 @@ const PUSH_AGAIN: &str = "push of a pulled image";
 struct Tool {
     name: &'static str,
     argv: Vec<String>,
-    /// Does the work, if the program is only a client.
+    /// The PID of the daemon that does the work, if the program is only a client.
     daemon: Option<i32>,
 }
 
@@ -33,13 +33,13 @@ struct Costs {
     wall: Series,
     cpu: Series,
     peak_kib: u64,
-    /// What a push left in the registry: less compression is faster.
+    /// The bytes that a push stored in the registry. A fast push may just have compressed less.
     sent_bytes: u64,
 }
 
 struct Bench {
     dir: PathBuf,
-    /// By operation, in the order of their first run.
+    /// The costs of each operation, for each tool in the order in which they first ran it.
     costs: BTreeMap<&'static str, Vec<(&'static str, Costs)>>,
 }
 
@@ -63,7 +63,7 @@ impl Tool {
     }
 }
 
-/// `small` takes a tenth of the bytes.
+/// Runs the benchmark. If `part` is `small`, the image is a tenth of the usual size.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
     let hosts = Hosts::start(1, 0).await?;
     let bytes = if part == Some("small") { BYTES / 10 } else { BYTES };
@@ -129,7 +129,7 @@ impl Bench {
         self.time("push", engine, &format!("push {quiet} {TARGET}")).await?;
         engine.run(&format!("rmi {TARGET}"), &dir).await?;
         self.time("pull", engine, &format!("pull {quiet} {SOURCE}")).await?;
-        // Nothing has to be compressed, as in the plain copy.
+        // Push the pulled image again. Like the plain copy, this push has nothing to compress.
         engine.run(&format!("tag {SOURCE} {TARGET}"), &dir).await?;
         self.time(PUSH_AGAIN, engine, &format!("push {quiet} {TARGET}")).await?;
         engine.run(&format!("rmi {SOURCE} {TARGET}"), &dir).await
@@ -177,7 +177,8 @@ impl Bench {
     }
 }
 
-/// The engines and skopeo. Those without a daemon work in the network of Shoal's.
+/// Returns the engines and skopeo. Tools without a daemon run in the network namespace of Shoal's
+/// daemon.
 async fn tools(hosts: &Hosts) -> Result<(Vec<Tool>, Tool)> {
     let own = hosts.host("manager1")?.daemon_pid.context("the daemon has no process")?;
     let in_network = |argv: Vec<String>| {
@@ -214,7 +215,7 @@ async fn registry(pid: i32, port: u16, dir: &Path) -> Result<Child> {
     Ok(child)
 }
 
-/// Writes `image.tar`, of this machine's programs and libraries.
+/// Writes `image.tar`, filled with this machine's programs and libraries.
 async fn make_image(shoal: &Tool, dir: &Path, bytes: u64) -> Result<()> {
     let find = "/usr/bin /usr/sbin /usr/lib -type f -size -30000k".split(' ');
     let found = String::from_utf8(Command::new("find").args(find).output().await?.stdout)?;

@@ -87,7 +87,7 @@ async fn main() -> Result<()> {
         "ask-polite" => return overlay::check_health().await,
         _ => {}
     }
-    // Numbers are repetitions, words are parts.
+    // Numeric arguments are repetition counts. The others select parts of a benchmark.
     let (numbers, parts): (Vec<&str>, Vec<&str>) =
         rest.iter().map(String::as_str).partition(|word| word.parse::<usize>().is_ok());
     let times = numbers.first().map(|word| word.parse()).transpose()?;

@@ -9,9 +9,9 @@ use std::time::Duration;
 /// Memory of one process or of several.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Memory {
-    /// Resident, shared pages counted in full.
+    /// Resident set size: shared pages are counted in full.
     pub(crate) rss_kib: u64,
-    /// Resident, shared pages divided by their users.
+    /// Proportional set size: each shared page is divided among the processes that use it.
     pub(crate) pss_kib: u64,
 }
 
@@ -59,13 +59,13 @@ pub(crate) fn cpu_time_with_children(pid: i32) -> Result<(Duration, Duration)> {
     Ok((time(ticks(11)? + ticks(12)?), time(ticks(13)? + ticks(14)?)))
 }
 
-/// The most that a process has had resident.
+/// Returns the peak resident set size of a process.
 pub(crate) fn peak_kib(pid: i32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     text.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()
 }
 
-/// The processes whose arguments are wanted.
+/// Returns the PIDs of the processes whose arguments satisfy `wanted`.
 pub(crate) fn with_arguments(wanted: impl Fn(&[&str]) -> bool) -> Vec<i32> {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return Vec::new();

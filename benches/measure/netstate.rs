@@ -1,8 +1,8 @@
-//! A thousand services with ten tasks each: how long a change takes from the store into the tables
-//! of all nodes.
+//! Measures how long a change takes to propagate from the store to the network tables of all nodes,
+//! with a thousand services of ten tasks each.
 //!
-//! The tasks are on agents without containers; the nodes whose tables are looked at are real, and
-//! in the network.
+//! The tasks are assigned to simulated agents without containers. The nodes whose tables are
+//! checked are real, and are attached to the network.
 
 use crate::agents::Fleet;
 use crate::api::{Api, until};
@@ -15,7 +15,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// Services, unless another number is given.
+/// The default number of services.
 const SERVICES: usize = 1_000;
 /// The tasks of each service.
 const TASKS: usize = 10;
@@ -23,9 +23,9 @@ const TASKS: usize = 10;
 const AGENTS: usize = 20;
 /// Services that are created at a time.
 const CREATED_AT_A_TIME: usize = 8;
-/// Changes that are measured.
+/// The number of changes that are timed.
 const CHANGES: usize = 10;
-/// This long without a change counts as being at rest.
+/// The cluster counts as idle after this long without a change.
 const REST: Duration = Duration::from_millis(500);
 /// The network, with enough addresses for all services.
 const NETWORK: &str = "wide";
@@ -127,7 +127,8 @@ async fn in_force(hosts: &Hosts) -> Result<Vec<(u64, u64)>> {
     Ok(versions)
 }
 
-/// Waits until every node has something newer in force; when that was.
+/// Waits until every node has applied a newer network state than in `before`, and returns that
+/// time.
 async fn changed(hosts: &Hosts, before: &[(u64, u64)]) -> Result<Instant> {
     until("every node has something newer in force", async || {
         let now = in_force(hosts).await?;
@@ -138,7 +139,8 @@ async fn changed(hosts: &Hosts, before: &[(u64, u64)]) -> Result<Instant> {
     .await
 }
 
-/// Waits until nothing has changed for a while; when the last change was in force.
+/// Waits until nothing has changed for a while, and returns the time at which the last change was
+/// applied.
 async fn at_rest(hosts: &Hosts) -> Result<Instant> {
     let mut last = Vec::new();
     let mut since = Instant::now();

@@ -1,5 +1,5 @@
-//! One node beside Nomad on the same host: what it costs at rest, and how soon the tasks of a new
-//! service run.
+//! Compares one Shoal node with Nomad on the same host: idle resource usage, and the time until the
+//! tasks of a new service run.
 //!
 //! Nomad is one agent that is both server and client, and keeps its state on the disk. Its Docker
 //! driver starts the containers in a dockerd of that host. Each side is timed until its own API
@@ -67,7 +67,8 @@ async fn compare(hosts: &mut Hosts, program: &str, times: usize) -> Result<()> {
     Ok(())
 }
 
-/// All processes of the host count, so Nomad's figures include dockerd and containerd.
+/// Measures idle resource usage. All processes of the host count, so Nomad's figures include
+/// dockerd and containerd.
 async fn at_rest(hosts: &Hosts, who: &str) -> Result<()> {
     let share: f64 = idle::shares(hosts).await?.iter().sum();
     let processes = in_namespace_of(hosts.host(HOST)?.init_pid.context("the host is off")?)?;
@@ -78,7 +79,8 @@ async fn at_rest(hosts: &Hosts, who: &str) -> Result<()> {
     record("memory of one idle node", who, mib)
 }
 
-/// A series for each of [`TASKS`]. `start` takes a new name and the number of tasks.
+/// Times the start of a service for each size in [`TASKS`]. `start` receives a new name and the
+/// number of tasks.
 async fn starts(
     times: usize,
     start: impl AsyncFn(&str, usize) -> Result<Duration>,
@@ -110,8 +112,8 @@ async fn become_nomad(hosts: &mut Hosts, program: &str) -> Result<Api> {
     Ok(docker)
 }
 
-/// Nomad's defaults, except that it asks nobody outside of the host, and does no cleaning while it
-/// is timed.
+/// Returns Nomad's configuration: the defaults, except that Nomad contacts nothing outside the
+/// host, and does no cleanup while it is timed.
 fn settings(dir: &Path, docker: &Api) -> Value {
     let local = "127.0.0.1";
     json!({
@@ -197,7 +199,7 @@ fn nomads_cgroups() -> Vec<PathBuf> {
     places.filter(|place| place.exists()).collect()
 }
 
-/// The kernel refuses this while a process is in the cgroup.
+/// Removes a cgroup. The kernel refuses while the cgroup contains a process.
 fn remove_cgroup(cgroup: &Path) -> Result<()> {
     for entry in std::fs::read_dir(cgroup)? {
         let path = entry?.path();

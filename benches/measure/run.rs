@@ -11,20 +11,20 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-/// Runs of each kind, after [`WARM_UP`] that are not counted.
+/// The number of timed runs of each kind, after [`WARM_UP`] warm-up runs.
 const TIMES: usize = 20;
 const WARM_UP: usize = 3;
 /// How many containers one batch starts, `AT_A_TIME` of them concurrently.
 const MANY: usize = 100;
 const AT_A_TIME: usize = 8;
-/// Batches of [`MANY`] that run in the end.
+/// How many batches of [`MANY`] containers are running at the end.
 const BATCHES: usize = 3;
 /// Lines of [`LINE_BYTES`] that one container prints as fast as it can.
 const LINES: usize = 1_000_000;
 const LINE_BYTES: usize = 100;
 /// The user-defined network.
 const NETWORK: &str = "bench";
-/// Time without work before memory at rest is looked at.
+/// How long to stay idle before idle memory usage is measured.
 const REST: Duration = Duration::from_secs(5);
 /// Pause before a timed command, so that no engine pays for the cleanup after the one before it.
 pub(crate) const SETTLE: Duration = Duration::from_millis(50);
@@ -128,7 +128,7 @@ async fn in_turn(engines: &[Engine], args: &[&str], times: usize) -> Result<()> 
     Ok(())
 }
 
-/// From `run -d` until the container has ended, and then reading its log back.
+/// Times a container from `run -d` until it exits, and then times reading its log.
 async fn logs(engine: &Engine) -> Result<()> {
     let script = format!("yes {} | head -n {LINES}", "x".repeat(LINE_BYTES - 1));
     let options =
@@ -176,7 +176,8 @@ async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
     let alone = std::slice::from_ref(engine);
     in_turn(alone, &["ps"], times).await?;
     in_turn(alone, &["container", "inspect", &ids[0][..12]], times).await?;
-    // The filter protects the stopped containers of a rival's owner.
+    // The label filter keeps `prune` from deleting the user's own stopped containers in the other
+    // engines.
     in_turn(alone, &["container", "prune", "-f", "--filter", "label=shoal-bench"], times).await?;
     let (_, took) = engine.run(&["stats", "--no-stream"]).await?;
     println!("stats --no-stream, {name}: {took:.2?}");

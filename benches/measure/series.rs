@@ -1,4 +1,4 @@
-//! Durations of one kind.
+//! Statistics for repeated timings of one operation.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,18 +22,19 @@ impl Series {
         sorted
     }
 
-    /// The middle one; zero without any.
+    /// Returns the median, or zero if the series is empty.
     pub(crate) fn median(&self) -> Duration {
         self.percentile(50)
     }
 
-    /// The one that has `percent` of all before it; zero without any.
+    /// Returns the given percentile, or zero if the series is empty.
     pub(crate) fn percentile(&self, percent: usize) -> Duration {
         let sorted = self.sorted();
         sorted.get(sorted.len() * percent / 100).copied().unwrap_or_default()
     }
 
-    /// How many times longer the rival's median is; nothing without a rival.
+    /// Formats the ratio of this median to the median of `rival`. Returns an empty string if either
+    /// series is empty.
     pub(crate) fn ratio(&self, rival: &Self) -> String {
         if rival.0.is_empty() || self.0.is_empty() {
             return String::new();

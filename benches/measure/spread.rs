@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 const NODES: u8 = 8;
 const REGISTRY: &str = "10.99.0.100:5000";
-/// Swarm takes the image eight times from the registry, so it gets one of this fraction of the
-/// size.
+/// Swarm's test image is smaller by this factor, because Swarm pulls it from the registry eight
+/// times.
 const SWARM_SHARE: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
-/// installed.
+/// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
+/// if `dockerd` is installed.
 pub(crate) async fn measure(part: Option<&str>, megabytes: Option<usize>) -> Result<()> {
     let megabytes = megabytes.unwrap_or(200);
     if part != Some("swarm") {
@@ -46,8 +46,8 @@ async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
     time("swarm", hosts, &api, &image).await
 }
 
-/// Starts the registry, puts an image into it that does not compress, and narrows all links.
-/// Returns the pinned name.
+/// Starts the registry, pushes an incompressible image to it, and limits the bandwidth of all
+/// links. Returns the pinned image name.
 async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
     hosts.cluster.add_host("registry", 100).await?;
     let host = hosts.host("registry")?;
@@ -123,7 +123,8 @@ async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str) -> Result<()> {
     api.remove_service("spread").await
 }
 
-/// Nine hosts share this machine's CPUs. With slower links the result depends less on them.
+/// Returns the link speed in Mbit/s. Nine hosts share this machine's CPUs, so slower links make the
+/// result less dependent on CPU speed.
 fn link_mbit() -> f64 {
     std::env::var("SHOAL_BENCH_LINK_MBIT").ok().and_then(|text| text.parse().ok()).unwrap_or(100.0)
 }

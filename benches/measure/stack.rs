@@ -62,7 +62,8 @@ async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
     .await
 }
 
-/// With the flags `detach`, `client` returns without waiting.
+/// Times repeated deployments and removals of the stack. `detach` contains the flags that make
+/// `client` return without waiting.
 async fn repeat(
     hosts: &Hosts,
     nodes: &[Api],

@@ -1,4 +1,5 @@
-//! How a simulated user talks to the managers, and waits for the cluster.
+//! The client with which a simulated user sends requests to the managers, and waits for changes in
+//! the cluster.
 
 use crate::network::{SimulatedLink, addr};
 use crate::world::World;
@@ -13,10 +14,10 @@ use std::time::Duration;
 /// Longest wait for an answer.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
 
-/// Time between two attempts, or two looks at the cluster.
+/// The interval between two attempts, or between two polls of the cluster.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// One user's way to the cluster.
+/// One simulated user's client for the control API.
 pub(crate) struct Api {
     pub(crate) world: World,
     pub(crate) random: StdRng,
@@ -34,7 +35,7 @@ impl Api {
         self.ask_manager(manager, request, DEADLINE).await
     }
 
-    /// Sends a request once, to the manager on this node.
+    /// Sends a request once, to the manager on node `number`.
     pub(crate) async fn ask_manager<R: Request>(
         &self,
         number: u64,
@@ -66,8 +67,8 @@ impl Api {
         }
     }
 
-    /// Like [`Self::decide`], for a request that has nothing wrong in it. `None`: the cluster's
-    /// state does not allow it now.
+    /// Like [`Self::decide`], for a request that is known to be valid. Returns `None` if the
+    /// cluster's current state does not allow it.
     pub(crate) async fn insist<R: Request + Clone>(&mut self, request: R) -> Option<R::Response> {
         let err = match self.decide(request).await {
             Ok(response) => return Some(response),
@@ -79,7 +80,7 @@ impl Api {
         None
     }
 
-    /// Reports a refusal that no good request may get.
+    /// Reports a violation if `err` is an error that a valid request must never get.
     pub(crate) fn check_refusal(&self, err: &RpcError) {
         use ErrorCode::{Internal, InvalidArgument, PermissionDenied};
         if matches!(err.code, InvalidArgument | PermissionDenied | Internal) {

@@ -12,9 +12,9 @@ use std::ops::RangeInclusive;
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     writes: u64,
-    /// By the name of the volume.
+    /// Each database's write history, keyed by volume name.
     databases: BTreeMap<String, History>,
-    /// By the id of the snapshot.
+    /// The content of each backup, keyed by snapshot id.
     pub(crate) backups: BTreeMap<String, Content>,
     /// The writes that the standbys had when their primary node's disk was reverted. Some disk must
     /// keep one of them, unless the database continues from it.
@@ -25,26 +25,26 @@ pub(crate) struct Catalog {
 struct History {
     /// The epoch of the last write.
     epoch: u64,
-    /// What the data has been since it was last restored or reset, the oldest first. It is never
-    /// empty.
+    /// The successive contents of the volume since it was last restored or reset, oldest first.
+    /// Never empty.
     contents: Vec<Content>,
     /// How each later epoch has begun.
     switches: BTreeMap<u64, Switch>,
 }
 
-/// Where the data of a new epoch comes from, by the store.
+/// The source of a new epoch's data, according to the store.
 #[derive(Debug, Clone, Copy)]
 enum Switch {
     Move,
     Failover(Milestone),
     Restore(Option<Content>),
     Reset,
-    /// The operator has chosen the data of a disk that has gone back.
+    /// The operator has chosen the data on a disk that was reverted to a snapshot.
     Adoption,
 }
 
 impl Catalog {
-    /// The containers on the volume of this name write from now on.
+    /// Registers the volume `name` as a database, so that containers that mount it start writing.
     pub(crate) fn add_database(&mut self, name: &str) {
         let history =
             History { epoch: 1, contents: vec![Content::EMPTY], switches: BTreeMap::new() };
@@ -87,8 +87,8 @@ impl Catalog {
         }
     }
 
-    /// A database writes to a local volume, and acknowledges that. Returns the operations that this
-    /// is the first write after.
+    /// Simulates an acknowledged database write to a local volume. Returns a milestone for each
+    /// volume operation since the previous write.
     ///
     /// # Errors
     /// The volume does not have the data that it must have.
@@ -98,7 +98,8 @@ impl Catalog {
         volume: &mut LocalVolume,
     ) -> Result<Vec<Milestone>, String> {
         let Some(history) = self.databases.get_mut(name) else { return Ok(Vec::new()) };
-        // The first task may be faster than the first order, which carries the generation marker.
+        // Assume epoch 1 if there is no generation marker, because the first task may write before
+        // the leader's first order delivers the marker.
         let epoch = volume.marker.map_or(1, |marker| marker.epoch);
         if epoch < history.epoch {
             return Err(format!("it is of epoch {epoch}, but {} has had writes", history.epoch));
@@ -116,8 +117,8 @@ impl History {
     /// Follows the switches up to `epoch`, and checks that they can have led to `found`.
     fn advance(&mut self, epoch: u64, found: Content) -> Result<Vec<Milestone>, String> {
         let mut reached = Vec::new();
-        // Copies are asynchronous, so a failover may lose the newest writes. Nothing else may lose
-        // any, but by the operator's choice.
+        // Standby copies are asynchronous, so a failover may lose the newest writes. Otherwise,
+        // writes may be lost only by the operator's choice.
         let mut may_lose_writes = false;
         for epoch in self.epoch + 1..=epoch {
             let switch = self.switches.get(&epoch);
@@ -139,8 +140,8 @@ impl History {
             }
         }
         self.epoch = epoch;
-        // What an earlier failover has left behind stays in the list, because another standby may
-        // still have it.
+        // Contents that an earlier failover discarded stay in `contents`, because another standby
+        // may still have them.
         let last = self.contents.last();
         let is_possible =
             last == Some(&found) || (may_lose_writes && self.contents.contains(&found));

@@ -19,18 +19,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// States that are kept to be compared with those of managers that come to the same version later.
+/// How many store states are kept, for comparison with managers that reach the same version later.
 const STATES_KEPT_MAX: usize = 300;
 
 /// The longest simulated time between two rounds of the checks.
 const STEP_MAX: Duration = Duration::from_millis(10);
 
-/// Remembers what it has seen, so that each state is looked at once.
+/// Runs the checks, and remembers its progress so that each store state is checked once.
 #[derive(Debug, Default)]
 pub struct Watch {
     container_changes: u64,
     leader: Option<u64>,
-    /// For each manager: which of its starts this is, and the version of its store.
+    /// For each manager: how many times it has started, and the version of its store.
     versions: BTreeMap<u64, (u64, u64)>,
     states: BTreeMap<u64, Arc<State>>,
     /// The time since which each task has been due to stop.
@@ -41,12 +41,12 @@ pub struct Watch {
     /// The version at which each task was first seen. Clocks jump, so the tasks' own times don't
     /// tell their order.
     born: BTreeMap<TaskId, u64>,
-    /// The number of the run that each time of a scheduled job has got.
+    /// The run number of each scheduled job at each of its due times.
     runs: BTreeMap<(ServiceId, Timestamp), u64>,
     /// The tasks that an operation on their volume has stopped.
     stopped_for_data: BTreeSet<TaskId>,
-    /// Tasks that were ended without a known reason, each after the newest version at that time and
-    /// its node.
+    /// Tasks that were stopped for no known reason. Each entry has the newest store version at that
+    /// time, the node, and the task.
     unexplained_ends: Vec<(u64, u64, TaskId)>,
     /// The version of the networks that each node has applied.
     applied: BTreeMap<u64, u64>,
@@ -67,7 +67,7 @@ struct Leases {
 }
 
 impl Watch {
-    /// Looks at everything that has changed since the last call.
+    /// Checks everything that has changed since the last call.
     pub fn look(&mut self, world: &World, now: Duration) {
         let changes = world.machines().map(|(_, one)| one.engine.changes()).sum();
         if changes != self.container_changes {
@@ -138,12 +138,13 @@ impl Watch {
         }
     }
 
-    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was
-    /// replaced on another node, is in the way of an operation on its volume, or was ended by a
-    /// user. Tasks that a fault hits end without the agent, and don't come here.
+    /// Checks that a healthy task is not stopped needlessly. An agent may stop a running task only
+    /// if the task is fenced, was replaced on another node, blocks an operation on its volume, or
+    /// was ended by a user. Tasks that a fault kills are not stopped by the agent, so they are not
+    /// checked here.
     fn needless_end(&self, world: &World, node: u64, id: TaskId) -> Option<String> {
-        // The newest state that any manager ever had: the one that made the decision may be dead by
-        // now.
+        // Use the newest state that any manager ever had, because the manager that made the
+        // decision may have died since.
         let (_, state) = self.states.last_key_value()?;
         // A record is deleted only after its node has reported the end or has left.
         let task = state.task(id)?;
@@ -171,10 +172,11 @@ impl Watch {
         is_needless.then(|| format!("healthy `{}` ({id}) on node{node} is ended", task.name()))
     }
 
-    /// No task receives a stop request while a node with a lease still sends it new connections,
-    /// unless every lease of the time when it left rotation is over, or its node was down: it had
-    /// left rotation before, and a returning node stops unwanted tasks at once. A node that gets a
-    /// new lease after a gap was not waited for, and can't have been.
+    /// Checks that no task is stopped while a node with a lease still sends it new connections.
+    /// There are three exceptions. All leases from when the task left rotation may have expired.
+    /// The task's node may have been down: the task then left rotation earlier, and a returning
+    /// node stops unwanted tasks at once. Or the sending node may have got its lease after a gap,
+    /// so that the leader could not have waited for it.
     fn drained_before_it_stops(&self, world: &World, node: u64, task: TaskId, now: Duration) {
         let Some(state) = world.newest() else {
             return;
@@ -216,7 +218,8 @@ impl Watch {
         }
     }
 
-    /// Leaders change and clocks jump, but no time gets a second run.
+    /// Checks that a scheduled job never runs twice for the same due time, despite leader changes
+    /// and clock jumps.
     fn times_run_once(&mut self, world: &World, state: &State) {
         for service in state.services() {
             for run in service.runs.log.iter().filter(|run| run.request.is_none()) {
@@ -240,7 +243,8 @@ impl Watch {
                 let node = task.node_id.and_then(|id| state.node(id));
                 node.is_some_and(|node| node.status.state == NodeState::Down)
             };
-            // Several entries can pass between two looks, so the node may be back already.
+            // Check the previous state too: several entries can be applied between two checks, so
+            // the node may be back already.
             if is_down(state) || self.states.values().next_back().is_some_and(|last| is_down(last))
             {
                 self.lost.insert(task.id);
@@ -294,18 +298,18 @@ impl Watch {
     }
 }
 
-/// The length of a lease, less what may pass between two looks.
+/// Returns the lease duration, minus the longest time between two rounds of checks.
 pub(crate) fn lease() -> Duration {
     Duration::from_millis(ClusterSpec::default().lease_ms).saturating_sub(STEP_MAX)
 }
 
-/// When the lease ends that the agent of node `number` knows of.
+/// Returns when the lease of node `number` ends, according to its agent.
 pub(crate) fn lease_end(world: &World, number: u64) -> Option<Duration> {
     let grant = world.agent(number)?.lease()?;
     Some(Duration::from_nanos(grant.asked_at_ns) + lease())
 }
 
-/// At no instant two containers of one slot run if the slot must stop on a partition.
+/// Checks that a slot that must stop on a partition never has two running containers.
 fn fenced_slots_run_once(world: &World) {
     let mut running: BTreeMap<(ServiceId, u64), Vec<(u64, TaskId)>> = BTreeMap::new();
     for (number, machine) in world.machines() {
@@ -322,7 +326,7 @@ fn fenced_slots_run_once(world: &World) {
     }
 }
 
-/// Fencing only stops a container whose node has no lease, even during a slow stop.
+/// Checks that fencing stops a container only if its node has no lease, even during a slow stop.
 pub fn killed_without_a_lease(world: &World, number: u64, killed: &[TaskId], now_ns: u64) {
     if killed.is_empty() {
         return;
@@ -342,7 +346,7 @@ pub fn killed_without_a_lease(world: &World, number: u64, killed: &[TaskId], now
     }
 }
 
-/// The final conditions that don't hold yet; empty when all is well.
+/// Returns the end-of-run conditions that are not met yet. Empty if the cluster has converged.
 pub fn unwell(world: &World) -> Vec<String> {
     let mut unwell = Vec::new();
     let states: Vec<_> = (1..=CANDIDATES).filter_map(|id| world.state(id)).collect();
@@ -426,7 +430,8 @@ pub(crate) fn outdated_networks(world: &World, state: &State) -> Vec<String> {
         let Some(node_id) = world.node_id(number).filter(|_| !is_removed) else { continue };
         let in_force = machine.overlay.state();
         let mut wanted = netfeed::view(state, node_id);
-        // A node hears of a version only if something in it concerns it.
+        // Ignore the version number, because a node receives a new version only if the change
+        // affects it.
         wanted.version = in_force.version;
         if *in_force != wanted {
             outdated.push(format!(
@@ -469,7 +474,7 @@ fn is_filled(mode: &ServiceMode, tasks: &[&Arc<Task>], world: &World) -> bool {
     count == wanted && places.len() as u64 == wanted
 }
 
-/// Whether the task's node really runs it, once.
+/// Whether exactly one container of the task is running on its node.
 fn runs(world: &World, task: &Task) -> bool {
     let Some(number) = task.node_id.and_then(|id| world.number_of(id)) else {
         return false;

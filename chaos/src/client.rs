@@ -1,5 +1,5 @@
-//! A user: makes, changes, reads and removes services through the control API of any manager, and
-//! remembers what was acknowledged.
+//! A simulated user that creates, updates, reads and removes services through the control API of
+//! any manager, and records which writes were acknowledged.
 
 use crate::api::Api;
 use crate::world::{LEAVER, World, host};
@@ -19,13 +19,13 @@ use shoal_transport::CallError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two requests.
+/// The pause between two requests.
 const PERIOD: Duration = Duration::from_millis(150);
 
 /// The network that services are in.
 const NETWORK: NetworkId = NetworkId::from_bits(1_000_000);
 
-/// Services that are made at most.
+/// The maximum number of services to create.
 const SERVICES_MAX: u128 = 16;
 
 /// Writes until the faults end.
@@ -41,11 +41,11 @@ pub(crate) async fn run(world: World) {
 struct Client {
     world: World,
     api: Api,
-    /// Services so far.
+    /// The number of services created so far.
     made: u128,
-    /// Specs so far: every one differs from all others.
+    /// The number of specs generated so far, which makes each spec unique.
     changes: u64,
-    /// The network of the services is there.
+    /// Whether the services' network has been created.
     has_network: bool,
 }
 
@@ -79,7 +79,7 @@ impl Client {
         left.into_iter().nth(place)
     }
 
-    /// True once it is acknowledged.
+    /// Requests the creation of the network, and returns whether it was acknowledged.
     async fn create_network(&mut self) -> bool {
         let request = CreateNetwork {
             id: NETWORK,
@@ -154,7 +154,8 @@ impl Client {
         };
         match &answer {
             Ok(_) => trace.note(format_args!("{kind} of {id} is acknowledged")),
-            // A message may name a data root, which differs from run to run.
+            // Leave the error message out of the trace, because it may contain a data root, which
+            // differs from run to run.
             Err(CallError::Remote(err)) => {
                 trace.note(format_args!("{kind} of {id}: {:?}", err.code))
             }

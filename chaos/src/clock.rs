@@ -17,7 +17,8 @@ const BEGIN: Duration = Duration::from_secs(1_800_000_000);
 pub struct SimulatedClock {
     offset_ns: Arc<AtomicI64>,
     skipped_s: Arc<AtomicU64>,
-    /// The part of the skipped time that the leader's loops know to have passed.
+    /// The skipped seconds that the leader's control loops treat as elapsed time, and not as a
+    /// clock jump.
     leapt_s: Arc<AtomicU64>,
 }
 
@@ -27,19 +28,19 @@ impl SimulatedClock {
         self.offset_ns.fetch_add(ns, Ordering::SeqCst);
     }
 
-    /// Moves the right time forward.
+    /// Advances the correct time, which is what the wall clock shows when it has no error.
     pub fn skip(&self, time: Duration) {
         self.skipped_s.fetch_add(time.as_secs(), Ordering::SeqCst);
     }
 
-    /// As [`Self::skip`], but the leader's loops take it for time that has passed, and not for a
-    /// jump of the clock.
+    /// Like [`Self::skip`], but the leader's control loops treat the skip as elapsed time, and not
+    /// as a clock jump.
     pub(crate) fn leap(&self, time: Duration) {
         self.skip(time);
         self.leapt_s.fetch_add(time.as_secs(), Ordering::SeqCst);
     }
 
-    /// Makes the wall clock right again.
+    /// Resets the wall clock to the correct time.
     pub fn set_right(&self) {
         self.offset_ns.store(0, Ordering::SeqCst);
     }
@@ -76,7 +77,7 @@ impl AgentClock for SimulatedClock {
     }
 }
 
-/// Ids that follow from a seed.
+/// Generates ids deterministically from a seed.
 #[derive(Debug)]
 pub struct SeededIds {
     seed: u64,
@@ -84,7 +85,7 @@ pub struct SeededIds {
 }
 
 impl SeededIds {
-    /// A source of its own for every manager and every start of it.
+    /// Creates an id source. Each start of each manager needs its own.
     pub const fn new(seed: u64) -> Self {
         Self { seed, drawn: AtomicU64::new(0) }
     }
@@ -93,7 +94,8 @@ impl SeededIds {
 impl IdSource for SeededIds {
     fn bits(&self) -> u128 {
         let drawn = self.drawn.fetch_add(1, Ordering::SeqCst);
-        // The upper half names the source, the lower half counts: unique by construction.
+        // The upper 64 bits identify the source and the lower 64 bits are a counter, so ids are
+        // unique.
         u128::from(self.seed) << 64 | u128::from(drawn)
     }
 }

@@ -10,7 +10,7 @@ use shoal_model::{NodeRole, RaftNodeId};
 use shoal_store::State;
 use std::path::{Path, PathBuf};
 
-/// The bytes of a segment's head, and of its first frame at least.
+/// A size that covers a log segment's header and at least its first frame.
 const BLOCK_BYTES: usize = 512;
 
 /// A member of Raft whose files may be damaged.
@@ -20,7 +20,8 @@ pub(crate) struct Victim {
     pub(crate) raft_id: RaftNodeId,
 }
 
-/// Damages the files of a stopped member in one of several ways, and names that way.
+/// Damages the files of a stopped Raft member in one of several ways, and returns a description of
+/// the damage.
 pub(crate) fn inflict(world: &World, victim: Victim, random: &mut StdRng) -> &'static str {
     let machine = world.machine(victim.number);
     let disk = &machine.disk;
@@ -60,8 +61,8 @@ fn last_segment(disk: &MemoryDisk, log: &Path) -> PathBuf {
     log.join(names.filter(|name| name.starts_with("log-")).max().unwrap_or_default())
 }
 
-/// The voters by their nodes, if they are the wanted managers, and all run and know that. Only then
-/// does a quorum outlive the loss of any one log.
+/// Returns the Raft voters if they are exactly the planned managers, and all of them are running
+/// and agree on that membership. Only then does the quorum survive the loss of any one log.
 pub(crate) fn settled_voters(world: &World) -> Option<Vec<Victim>> {
     let state = world.newest()?;
     let mut voters = Vec::new();
@@ -85,7 +86,7 @@ pub(crate) fn settled_voters(world: &World) -> Option<Vec<Victim>> {
     voters.iter().all(agrees).then_some(voters)
 }
 
-/// Whether the damaged member still has its place in `state`.
+/// Whether `state` still lists the Raft id of the damaged member.
 pub(crate) fn is_unhealed(world: &World, state: &State) -> bool {
     let mut places = state.nodes().filter_map(|node| node.manager.as_ref());
     let damaged = world.with_plan(|plan| plan.damaged);
@@ -97,7 +98,7 @@ pub(crate) fn is_victim(world: &World, number: u64) -> bool {
     world.with_plan(|plan| plan.damaged).is_some_and(|(victim, _)| victim == number)
 }
 
-/// Only the victim ever gets a new log.
+/// Checks that only the deliberately damaged manager ever has its log replaced.
 pub(crate) fn check(world: &World, state: &State) {
     let replaced = state.nodes().filter(|node| !node.logs_replaced_at.is_empty());
     for number in replaced.filter_map(|node| world.number_of(node.id)) {

@@ -23,12 +23,12 @@ pub(crate) const INJECTED: &str = "simulated fsync error";
 #[derive(Debug, Clone, Default)]
 struct Content {
     bytes: Vec<u8>,
-    /// Blocks that were written since the last sync, as they were before.
+    /// The previous contents of the blocks that were written since the last sync.
     before: BTreeMap<usize, Vec<u8>>,
-    /// Blocks whose sync failed, as they were before: the system takes them for clean, so that no
-    /// later sync writes them, unless they are written again.
+    /// The previous contents of the blocks whose sync failed. The kernel treats such blocks as
+    /// clean, so no later sync flushes them unless they are written again.
     lost: BTreeMap<usize, Vec<u8>>,
-    /// Bytes of the file that survive for sure.
+    /// The length of the file that is guaranteed to survive a power loss.
     synced_len: usize,
 }
 
@@ -57,7 +57,7 @@ impl Content {
         self.lost.append(&mut self.before);
     }
 
-    /// Each block that was not synced has reached the device or not.
+    /// Simulates a power loss: each unsynced block is either kept or lost, at random.
     fn crash(&mut self, random: &mut impl FnMut() -> u64) {
         self.before.append(&mut self.lost);
         for (block, old) in std::mem::take(&mut self.before) {
@@ -79,12 +79,12 @@ struct Files {
     contents: BTreeMap<u64, Content>,
     /// Names as the running system sees them.
     names: BTreeMap<PathBuf, u64>,
-    /// Names that a loss of power leaves.
+    /// The names that survive a power loss.
     synced_names: BTreeMap<PathBuf, u64>,
     fail_syncs: u32,
 }
 
-/// The disk under Raft. Clones share it.
+/// The in-memory disk that stores Raft's files. Clones share the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     files: Arc<Mutex<Files>>,
@@ -107,7 +107,7 @@ impl MemoryDisk {
         files.fail_syncs = 0;
     }
 
-    /// Takes what another disk has synced below `from`, and has it below `to`.
+    /// Replaces this disk's contents with the synced files of `other` below `from`, moved to `to`.
     pub(crate) fn copy_from(&self, other: &Self, from: &Path, to: &Path) {
         let mut files = other.lock().clone();
         let names = files.synced_names.iter();
@@ -123,7 +123,7 @@ impl MemoryDisk {
         self.lock().fail_syncs = 1;
     }
 
-    /// No sync fails any more.
+    /// Stops injecting sync failures.
     pub fn heal(&self) {
         self.lock().fail_syncs = 0;
     }
@@ -204,7 +204,7 @@ impl Disk for MemoryDisk {
             files.names.insert(to.to_owned(), id);
             return Ok(());
         }
-        // A directory. Its new name is durable at once.
+        // The path is a directory. Its new name is durable at once.
         let moved = files
             .names
             .iter()
@@ -324,7 +324,7 @@ impl AgentDisk for RecordDisk {
     }
 
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError> {
-        // A crash meanwhile leaves the old record.
+        // A crash during this sleep leaves the old record in place.
         tokio::time::sleep(SYNC_TIME).await;
         *self.lock() = Some(bytes);
         Ok(())

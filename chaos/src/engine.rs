@@ -28,11 +28,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Milliseconds until an image is there.
+/// The milliseconds that it takes to prepare an image.
 const PREPARE_MS: Range<u64> = 5..300;
-/// Milliseconds of making or starting a container.
+/// The milliseconds that it takes to create or start a container.
 const START_MS: Range<u64> = 2..30;
-/// Milliseconds that a program takes to end when asked to: for many longer than a lease.
+/// The milliseconds that a program takes to exit after its stop signal. This is often longer than a
+/// lease.
 const STOP_MS: Range<u64> = 1..5_000;
 /// One preparation in this many fails with a transient error.
 const PREPARE_FAILS_ONE_IN: u64 = 50;
@@ -41,7 +42,8 @@ const PREPARE_FAILS_ONE_IN: u64 = 50;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     Stop,
-    /// By force, as when the node leaves its cluster while no manager answers.
+    /// The container is removed by force, as when the node leaves its cluster while no manager
+    /// responds.
     Removal,
 }
 
@@ -54,7 +56,8 @@ pub struct Container {
     /// Must not run without a lease.
     pub fenced: bool,
     pub phase: ContainerPhase,
-    /// `None`: the program serves from its start on, and takes a random time to stop.
+    /// The state of the container's simulated program. With `None`, the program serves as soon as
+    /// it starts, and takes a random time to stop.
     pub(crate) execution: Option<Execution>,
     /// The names of the volumes that it mounts.
     volumes: Vec<String>,
@@ -104,7 +107,7 @@ struct State {
     changes: u64,
     /// How many containers of each service have started.
     starts: BTreeMap<ServiceId, u64>,
-    /// When the starts that have begun will have ended.
+    /// The time by which all container starts in progress will have finished.
     starting_until: Duration,
 }
 
@@ -130,7 +133,7 @@ impl FakeEngine {
         }
     }
 
-    /// Whether a container is being started, which the agent can't take back.
+    /// Whether a container start is in progress. The agent can't cancel a start.
     pub(crate) fn is_starting(&self, now: Duration) -> bool {
         now <= self.state.borrow().starting_until
     }
@@ -167,7 +170,8 @@ impl FakeEngine {
         runs.filter(|one| one.volumes.contains(volume)).map(|one| one.deadline.is_some()).collect()
     }
 
-    /// A task never gets an empty volume or replaced data in the place of its own.
+    /// Refuses to start a task whose volume is missing or outdated, so that it never runs on an
+    /// empty volume or on replaced data.
     fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
         for used in &task.volumes {
             let marker = self.with_volumes(|disk| disk.local.get(&used.name)?.marker);
@@ -220,8 +224,8 @@ impl FakeEngine {
         stops
     }
 
-    /// Signals and kills the containers whose time has come. Returns the owners of those that got
-    /// their signal.
+    /// Signals or kills the containers whose fencing deadlines are due. Returns the tasks whose
+    /// containers were signalled.
     pub fn enforce_deadlines(&self, now_ns: u64) -> Vec<TaskId> {
         let mut signalled = Vec::new();
         self.state.send_if_modified(|state| {
@@ -266,7 +270,7 @@ impl FakeEngine {
         }
     }
 
-    /// The running programs answer nothing until this time.
+    /// Makes the running programs unresponsive until `until`.
     pub(crate) fn hang(&self, until: Duration) {
         self.state.send_modify(|state| {
             let running = state.containers.values_mut().filter(|one| one.is_running());
@@ -274,7 +278,8 @@ impl FakeEngine {
         });
     }
 
-    /// Sends the stop signal to a program with an [`Execution`]. False: the container has none.
+    /// Sends the stop signal to a program with an [`Execution`]. Returns false if the container has
+    /// none.
     fn signal(&self, id: ContainerId) -> bool {
         self.state.send_if_modified(|state| {
             let execution = state.containers.get_mut(&id).and_then(|one| one.execution.as_mut());
@@ -294,7 +299,7 @@ impl FakeEngine {
         self.state.borrow().reboots
     }
 
-    /// Takes the containers and volumes of another engine, as they are after a power cut.
+    /// Copies the containers and volumes of another engine, as they would be after a power loss.
     pub(crate) fn copy_from(&self, other: &Self) {
         let source = other.state.borrow();
         self.state.send_modify(|state| {
@@ -305,7 +310,7 @@ impl FakeEngine {
         self.crash();
     }
 
-    /// The program of the `choice`th running container fails. Returns its service.
+    /// Makes the program of the `choice`th running container fail, and returns its service.
     pub fn fail_one(&self, choice: usize) -> Option<ServiceId> {
         let running = self.select(Container::is_running);
         let chosen = *running.get(choice % running.len().max(1))?;
@@ -313,7 +318,7 @@ impl FakeEngine {
         self.get(chosen, |one| one.service_id).ok()
     }
 
-    /// The programs of this service have done their work.
+    /// Makes the programs of this service finish successfully.
     pub(crate) fn complete(&self, service: ServiceId) {
         for id in self.select(|one| one.service_id == service) {
             self.end(id, exit(0), "completed");
@@ -331,7 +336,8 @@ impl FakeEngine {
         }
     }
 
-    /// Records that the agent ends a container. False: it is not running.
+    /// Records that the agent is stopping a container. Returns false if the container is not
+    /// running.
     fn note_stop(&self, id: ContainerId, ending: Ending) -> bool {
         let Ok(Some(task_id)) = self.get(id, |one| one.is_running().then_some(one.task_id)) else {
             return false;
@@ -456,7 +462,7 @@ impl TaskRuntime for FakeEngine {
             let Some(one) = state.containers.get_mut(&id) else {
                 return;
             };
-            // The shim looks at the deadline before it lets the program go.
+            // Like the real shim, check the fencing deadline before starting the program.
             if one.deadline.is_some_and(|at| at.kill_at <= boottime_ns()) {
                 one.phase = ContainerPhase::Exited(Exit { fenced: true, ..exit(137) });
                 return;
@@ -549,7 +555,7 @@ impl TaskRuntime for FakeEngine {
         Ok(())
     }
 
-    /// Nothing keeps the files, so a task has them only while its agent does.
+    /// Does not store the files, so a task has them only while its agent does.
     async fn put_files(
         &self,
         _: &Task,

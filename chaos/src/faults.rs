@@ -1,4 +1,4 @@
-//! The injected faults, by seed.
+//! Injects faults, chosen at random from the seed.
 
 use crate::damage;
 use crate::world::{CANDIDATES, CERTIFICATE_LIFE, CLIENT, LEAVER, NODES, Outage, World, host};
@@ -12,16 +12,16 @@ use turmoil::Sim;
 /// Farthest jump of a wall clock.
 const JUMP_MAX_NS: i64 = 90_000_000_000;
 
-/// Faults that are there now.
+/// The currently active faults.
 pub(crate) struct Faults {
     world: World,
     random: StdRng,
     /// Nodes whose daemon does not run.
     off: BTreeSet<u64>,
-    /// Nodes whose daemon ends in order to be started again.
+    /// Nodes whose daemon is shutting down for a planned restart.
     restarting: BTreeSet<u64>,
     outages: BTreeSet<Outage>,
-    /// A log is to be damaged as soon as the quorum can do without it.
+    /// Whether a Raft log is to be damaged as soon as the quorum can survive its loss.
     is_damage_due: bool,
 }
 
@@ -41,7 +41,7 @@ impl Faults {
         &mut self.random
     }
 
-    /// One more fault, or the end of some.
+    /// Injects a random fault, or ends some of the active faults.
     pub(crate) fn inject(&mut self, sim: &mut Sim<'_>) {
         let manager = self.pick_manager();
         let node = self.pick_node();
@@ -75,7 +75,7 @@ impl Faults {
         }
     }
 
-    /// A manager and the worker among the candidates trade roles.
+    /// Swaps the roles of one manager and of the one candidate node that is a worker.
     pub(crate) fn swap_roles(&mut self) {
         let manager = self.pick_manager();
         self.note(format_args!("node{manager} is to be replaced as a manager"));
@@ -93,8 +93,8 @@ impl Faults {
         }
     }
 
-    /// All certificates become due, or expire. A running daemon notices that within minutes, a
-    /// starting one at once.
+    /// Advances all wall clocks so that every certificate is due for renewal or has expired. A
+    /// running daemon notices within minutes, and a starting daemon at once.
     pub(crate) fn age_certificates(&mut self) {
         let time = CERTIFICATE_LIFE.mul_f64(if self.random.random() { 0.9 } else { 1.1 });
         self.note(format_args!("all wall clocks skip {time:?}"));
@@ -112,7 +112,7 @@ impl Faults {
         self.world.want_label(node, INGRESS_LABEL);
     }
 
-    /// The log of a manager is damaged, now or later.
+    /// Schedules damage to a manager's Raft log.
     pub(crate) fn damage_log(&mut self) {
         self.is_damage_due = true;
     }
@@ -150,8 +150,8 @@ impl Faults {
         }
     }
 
-    /// Any node. Half of the time it is one that data or a task is moving from or to, if there is
-    /// such a node.
+    /// Picks a random node. Half of the time, picks one that data or a task is moving from or to,
+    /// if there is any.
     fn pick_node(&mut self) -> u64 {
         let mut busy = Vec::new();
         if let Some(state) = self.world.newest().filter(|_| self.random.random()) {
@@ -171,7 +171,7 @@ impl Faults {
         managers[self.random.random_range(0..managers.len())]
     }
 
-    /// All faults end, except for the outages.
+    /// Ends all faults, except the outages that simulated users have requested.
     pub(crate) fn heal(&mut self, sim: &mut Sim<'_>) {
         self.repair(sim);
         self.finish_restarts(sim);
@@ -189,8 +189,8 @@ impl Faults {
     /// Partitions `node` from each node in `from`. A machine that reaches managers only over these
     /// links no longer reaches any.
     ///
-    /// Messages are held until the repair, as if they were sent again. turmoil's TCP never repeats
-    /// a lost one, so its stream would stay silent for good, which no stream of QUIC does.
+    /// Messages are held until the link is repaired, which models retransmission. Dropping them
+    /// would stall the stream forever, because turmoil's TCP never retransmits, unlike QUIC.
     fn cut(&self, sim: &mut Sim<'_>, node: u64, from: impl IntoIterator<Item = u64>) {
         for other in from {
             if other != node {
@@ -227,8 +227,8 @@ impl Faults {
         }
     }
 
-    /// A planned restart: the daemon announces it and ends, and is there again after the next
-    /// pause.
+    /// Begins a planned restart: the daemon announces it and exits, and is started again after the
+    /// next pause.
     fn restart(&mut self, node: u64) {
         if !self.off.contains(&node) && self.restarting.insert(node) {
             self.note(format_args!("node{node} is told to restart"));
@@ -238,7 +238,8 @@ impl Faults {
 
     fn finish_restarts(&mut self, sim: &mut Sim<'_>) {
         for node in std::mem::take(&mut self.restarting) {
-            // Otherwise it has crashed meanwhile, and is started with the others.
+            // Skip a node that has crashed in the meantime. It is started later, with the other
+            // crashed nodes.
             if !self.off.contains(&node) {
                 self.kill_daemon(sim, node);
                 self.off.remove(&node);

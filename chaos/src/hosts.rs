@@ -75,7 +75,7 @@ impl Hosts {
         self.now
     }
 
-    /// Starts the process of a host, in place of the one that it has.
+    /// Starts a host's process, replacing any existing one.
     pub(crate) fn start(&mut self, host: u64, main: impl Future<Output = ()> + 'static) {
         self.kill(host);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();

@@ -1,5 +1,5 @@
-//! A user who takes one ingress node after the other out of service, and the rules for what those
-//! nodes tell load balancers.
+//! A simulated user who takes the ingress nodes out of service one at a time, and checks of the
+//! status that those nodes report to load balancers.
 
 use crate::api::Api;
 use crate::milestone::Milestone;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long a node stays out of service, and how long the user then waits.
 const HOLD: Duration = Duration::from_secs(3);
 
-/// Goes on until the faults have ended and a node has left.
+/// Runs the user until the faults have ended and an ingress node has gone out of service.
 pub(crate) async fn run_user(world: World) {
     let mut api = Api::new(world.clone());
     while !(world.have_faults_ended() && world.has_reached(Milestone::IngressNodeLeft)) {
@@ -40,7 +40,9 @@ async fn leave_and_return(api: &mut Api, node_id: NodeId, number: u64) {
     api.insist(ChangeEntrance(Box::new(IngressNodesChange::Return(node_id)))).await;
 }
 
-/// A node that leaves sends load balancers away if another one serves. One that serves does not.
+/// Checks the status that an ingress node reports to load balancers. A node that is going out of
+/// service must turn them away if another node is serving. A serving node must not, unless it is
+/// shutting down.
 pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, state: &State) {
     let (Some(own), Some(ingress_nodes)) = (&applied.proxy.own, state.ingress_nodes()) else {
         return;

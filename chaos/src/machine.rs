@@ -36,7 +36,7 @@ pub(crate) struct SimulatedMachine {
 }
 
 impl SimulatedMachine {
-    /// The machine as a daemon finds it that has just started.
+    /// Creates the machine's interfaces for a daemon that has just started.
     pub(crate) fn new(world: World, number: u64) -> Self {
         Self { supervisor: Supervisor::new(world.clone(), number), world, number }
     }
@@ -160,7 +160,7 @@ impl Ports for SimulatedPorts {
     }
 
     fn placement(&self) -> Placement {
-        // Each manager is placed once, as it starts.
+        // Count manager starts here, because this method is called exactly once per start.
         self.machine.world.count_manager_start(self.machine.number);
         Placement::Caller
     }
@@ -191,6 +191,6 @@ impl Overlay for SimulatedOverlay {
         });
     }
 
-    /// Neither the key nor the routes ever change.
+    /// Does nothing, because the key and the routes never change in the simulation.
     async fn follow(&self, _: AgentHandle, _: NodeDescription) {}
 }

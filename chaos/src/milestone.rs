@@ -1,11 +1,11 @@
 //! What every run must reach, so that no check passes merely because nothing has happened.
 
-/// Something that the checks have seen happen. A user's request alone never counts.
+/// An event that the checks have observed. A user's request alone never counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Milestone {
     /// The first version of a stack has completed.
     StackDeployed,
-    /// A later version has completed, which is no rollback.
+    /// A later version of a stack, other than a rollback, has completed.
     StackChanged,
     /// A version has completed, and has removed a service.
     StackPruned,
@@ -25,7 +25,7 @@ pub enum Milestone {
     RouteServed,
     /// The rebalancer has stopped a task whose successor runs.
     TaskRebalanced,
-    /// A node that was asked to leave has told load balancers so.
+    /// An ingress node that was taken out of service has reported that to load balancers.
     IngressNodeLeft,
     /// A manager whose log was damaged has got a new Raft id.
     LogReplaced,

@@ -150,7 +150,8 @@ pub(crate) async fn serve(
             biased;
             accepted = listener.accept() => {
                 let (stream, addr) = accepted?;
-                // The client calls as this node's own API does.
+                // The simulated client is not a node, so it gets this node's identity, like a call
+                // from the node's own API.
                 let caller = world.identity(node_at(addr).unwrap_or(number));
                 let peer = Peer { addr, identity: caller.map(|caller| caller.peer().clone()) };
                 streams.spawn(serve_stream(Arc::clone(&handler), take_data.clone(), stream, peer));

@@ -18,10 +18,11 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two looks at the node.
+/// The interval at which the administrator checks the node.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Entries between two snapshots: few, so that members which were away get one.
+/// The number of log entries between two Raft snapshots. It is small, so that members that were
+/// offline need a snapshot to catch up.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 100;
 
 /// Runs the daemon of a node until its host crashes.
@@ -65,7 +66,8 @@ pub(crate) async fn run_daemon(
     planned
 }
 
-/// Returns when the daemon needs a restart: a manager stays stopped after a failed sync.
+/// Acts as the node's administrator. Returns when the daemon needs a restart, because a manager
+/// stays stopped after a failed sync.
 async fn administer(
     world: &World,
     number: u64,
@@ -78,7 +80,8 @@ async fn administer(
     }
     daemon.resume().await;
     let note = |command: &str, outcome: Result<(), RpcError>| {
-        // A message may name the data root, which differs from run to run.
+        // Keep only the error code, because the message may contain the data root, which differs
+        // from run to run.
         let outcome = outcome.map_err(|err| err.code);
         world.trace().note(format_args!("node{number} ran `{command}`: {outcome:?}"));
     };
@@ -101,7 +104,8 @@ async fn administer(
         } else if let Some(options) = invitation(world, number) {
             note("join", daemon.join(options).await);
         }
-        // With a sound disk, only the request for a place in Raft can fail.
+        // With an intact disk, the only acceptable reason for a manager not to start is a failed
+        // request to join Raft.
         if let Some(why) = local.manager_fault
             && !damage::is_victim(world, number)
             && !why.contains(INJECTED)
@@ -118,12 +122,13 @@ async fn administer(
     }
 }
 
-/// The settings of a cluster that gets faults.
+/// Returns the cluster settings for runs with fault injection.
 pub(crate) fn founding() -> InitOptions {
     let spec = ClusterSpec {
         snapshot_interval_entries: SNAPSHOT_INTERVAL_ENTRIES,
         node_cert_expiry_s: CERTIFICATE_LIFE.as_secs(),
-        // Few faults last for the default timeout, so fencing would hardly be tested.
+        // Shorten the fence timeout. Few faults last as long as the default, so fencing would
+        // hardly be tested.
         fence_timeout_ms: Some(5_000),
         ..ClusterSpec::default()
     };

@@ -49,7 +49,8 @@ fn next_request(world: &World) -> Option<ControlRequest> {
     let labelling = (1..=NODES).find_map(label);
     labelling
         .or_else(|| change_to(NodeRole::Manager))
-        // The leader may still take a damaged manager for reachable, and let the quorum go.
+        // Demote no manager while a log is damaged. The leader may still consider the damaged
+        // manager reachable, and allow a demotion that loses the quorum.
         .or_else(|| change_to(NodeRole::Worker).filter(|_| !damage::is_unhealed(world, &state)))
         .or_else(|| {
             let mut leaving = world.with_plan(|plan| plan.leaving.clone()).into_iter();

@@ -1,5 +1,5 @@
-//! The overlay of one machine, which only records the state that it receives: bringing a state into
-//! force takes time, and fails now and then.
+//! A fake overlay network for one machine. It only records the state that it receives. Applying a
+//! state takes time, and occasionally fails.
 //!
 //! The applied state outlives the daemon, as rules in a kernel do. It does not outlive the machine.
 
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Milliseconds until a state is in force.
+/// The milliseconds that it takes to apply a state.
 const APPLY_MS: Range<u64> = 1..120;
 /// One attempt in this many fails.
 const APPLY_FAILS_ONE_IN: u64 = 20;
@@ -25,12 +25,12 @@ const APPLY_FAILS_ONE_IN: u64 = 20;
 #[derive(Debug)]
 struct Kernel {
     state: Arc<NetState>,
-    /// The daemon lives and has a lease.
+    /// Whether the daemon is running and has a lease.
     live: bool,
     key_rotations: u64,
     /// Whether no peer answers the node's probes.
     is_broken: watch::Sender<bool>,
-    /// When the last request ends that the node's proxy has sent to each task.
+    /// For each task, the end time of the last request that the node's proxy sent to it.
     requests: BTreeMap<TaskId, Duration>,
     random: StdRng,
 }
@@ -42,7 +42,7 @@ impl Kernel {
     }
 }
 
-/// Clones share it.
+/// The fake overlay network of one machine. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct FakeOverlay(Arc<Mutex<Kernel>>);
 
@@ -88,12 +88,12 @@ impl FakeOverlay {
         act(&mut self.lock().requests)
     }
 
-    /// Begins or ends a time in which no peer answers the node's probes.
+    /// Sets whether the mesh is broken, so that no peer answers the node's probes.
     pub(crate) fn set_broken(&self, is_broken: bool) {
         self.lock().is_broken.send_replace(is_broken);
     }
 
-    /// The daemon does not live any more.
+    /// Records that the daemon has exited.
     pub fn daemon_gone(&self) {
         self.lock().live = false;
     }
@@ -134,7 +134,7 @@ impl NetworkSink for FakeOverlay {
         let mut is_broken = self.lock().is_broken.subscribe();
         loop {
             let peers = is_broken.borrow_and_update().then(|| self.state());
-            // The leader leaves the node itself out.
+            // No need to filter out this node, because the leader omits it from the list.
             let peers = peers.iter().flat_map(|state| state.nodes.keys().copied()).collect();
             if peers != known {
                 return peers;

@@ -1,5 +1,5 @@
-//! What the program in a simulated container does. Its version says so in an environment variable,
-//! which Shoal passes on without understanding it.
+//! The behavior of the program in a simulated container. Each version describes its behavior in an
+//! environment variable, which is opaque to Shoal.
 
 use serde::{Deserialize, Serialize};
 use shoal_agent::runtime::Health;
@@ -12,7 +12,8 @@ const VARIABLE: &str = "PROGRAM=";
 /// A health check tolerates a program that has not answered yet for this long.
 pub(crate) const START_PERIOD: Duration = Duration::from_secs(5);
 
-/// After that, it fails once the program has not answered for this long.
+/// After the start period, a health check fails once the program has been unresponsive for this
+/// long.
 const UNHEALTHY_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Whether a version works.
@@ -31,11 +32,11 @@ pub(crate) enum Quality {
 pub(crate) struct Program {
     pub(crate) version: u64,
     pub(crate) quality: Quality,
-    /// From its start until it answers.
+    /// The time from the program's start until it responds.
     pub(crate) start_ms: u64,
     /// For how long a version that crashes answers.
     pub(crate) crash_ms: u64,
-    /// From its stop signal to its exit.
+    /// The time from the program's stop signal until it exits.
     pub(crate) stop_ms: u64,
 }
 

@@ -1,4 +1,5 @@
-//! A user who has a crowded service rebalanced, and the rules for the moves of its tasks.
+//! A simulated user who rebalances a service whose tasks all run on one node, and checks of the
+//! resulting task moves.
 
 use crate::api::Api;
 use crate::milestone::Milestone;
@@ -15,7 +16,7 @@ use std::collections::BTreeSet;
 /// The replicas of the crowded service. Spreading them from one node over two takes two moves.
 const REPLICAS: u64 = 4;
 
-/// The ids of this user's services follow this one.
+/// The base from which this user's service ids are numbered.
 const FIRST_ID: u128 = 2_000_000;
 
 /// Rebalances one service after the other, until the faults have ended and a task has moved. The
@@ -32,8 +33,8 @@ pub(crate) async fn run_user(world: World) {
     }
 }
 
-/// The service runs on the nodes that have its name as a label. That is one node at first, and then
-/// two.
+/// Creates a service and rebalances it. The service may run on the nodes that have its name as a
+/// label: one node at first, and then two.
 async fn rebalance_crowded_service(api: &mut Api, id: ServiceId, name: String) {
     let first = api.random.random_range(1..LEAVER - 1);
     let second = api.random.random_range(first + 1..LEAVER);
@@ -74,16 +75,16 @@ pub(crate) fn unwell(state: &State) -> Vec<String> {
 /// Follows the moves through the versions of the store.
 #[derive(Debug, Default)]
 pub(crate) struct MoveWatch {
-    /// The new tasks of moves that have served at some time.
+    /// The replacement tasks of moves that have been in rotation at some time.
     proved: BTreeSet<TaskId>,
-    /// The new tasks of moves whose old task a fault has hit. Such an old task may be stopped at
-    /// any time.
+    /// The replacement tasks of moves whose old task was hit by a fault. Such an old task may be
+    /// stopped at any time.
     excused: BTreeSet<TaskId>,
 }
 
 impl MoveWatch {
-    /// The cluster has one move at a time, and no move takes the service below the count that it
-    /// wants.
+    /// Checks that only one task moves at a time in the cluster, and that no move takes a service
+    /// below its desired replica count.
     pub(crate) fn look(&mut self, world: &World, state: &State) {
         let services = state.services().filter(|service| !service.pending_delete);
         let moves: Vec<Move> = services.filter_map(|service| service.rebalance.current).collect();

@@ -11,7 +11,8 @@ use shoal_model::{Service, ServiceSpec};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Register {
     possible: Vec<Option<ServiceSpec>>,
-    /// A removal was tried: it may still take effect, so that nothing else is written.
+    /// Whether a removal was attempted. It may still take effect, so the client sends no further
+    /// writes.
     leaving: bool,
     /// A fault has made a program of the service fail.
     has_crashed: bool,
@@ -34,7 +35,7 @@ impl Register {
         self.possible.push(value);
     }
 
-    /// A removal is tried from now on.
+    /// Records that a removal is being attempted.
     pub fn leave(&mut self) {
         self.leaving = true;
     }
@@ -49,17 +50,18 @@ impl Register {
         self.leaving
     }
 
-    /// Whether the service was made for sure and was not removed.
+    /// Whether the service was definitely created, and has not been removed.
     pub fn is_present(&self) -> bool {
         !self.leaving && self.possible.iter().all(Option::is_some)
     }
 
-    /// Whether nothing else than its absence is possible.
+    /// Whether the service definitely does not exist.
     pub fn is_gone(&self) -> bool {
         self.possible.iter().all(Option::is_none)
     }
 
-    /// A linearizable read found `value`. False: that was impossible.
+    /// Records that a linearizable read returned `value`. Returns false if that result is
+    /// impossible.
     pub fn read(&mut self, value: Option<&Service>) -> bool {
         let Some(place) = self.place(value) else {
             return false;
@@ -78,9 +80,9 @@ impl Register {
         self.possible.iter().position(|one| one.as_ref() == written)
     }
 
-    /// The write that the leader has taken back. A service with a route does that when a new task
-    /// crashes (docs/reference/updates.md), and its history then shows the write as failed. No
-    /// fault of a node or of the network is a reason for it.
+    /// Returns the spec that the leader has legitimately rolled back, if any. A service with a
+    /// route is rolled back when a new task crashes (docs/reference/updates.md), and its history
+    /// then shows the write as failed. A node or network fault never justifies a rollback.
     fn rolled_back<'a>(&self, service: &'a Service) -> Option<&'a ServiceSpec> {
         let last = service.history.earlier.last()?;
         let had_reason = self.has_crashed && !last.spec.routes.is_empty();

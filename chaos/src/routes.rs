@@ -1,7 +1,8 @@
-//! What ingress nodes must know: exactly the routes of the store, and only tasks that are ready.
+//! Checks that ingress nodes have exactly the routes in the store, with only ready tasks as
+//! backends.
 //!
-//! The checks work that out from the specs and the tasks, and not with the manager's code for the
-//! network feed.
+//! The checks derive the expected routes from the specs and the tasks, independently of the
+//! manager's code for the network feed.
 
 use crate::milestone::Milestone;
 use crate::world::World;

@@ -15,7 +15,7 @@ use turmoil::Sim;
 
 /// Simulated time without a fault before the first one.
 const QUIET: Duration = Duration::from_secs(5);
-/// Faults before the healing, besides the [`CHANGES`].
+/// The number of faults that are injected before recovery begins, in addition to the [`CHANGES`].
 const FAULTS: usize = 36;
 /// Every run makes these changes, each at the time of a random fault.
 const CHANGES: [fn(&mut Faults); 6] = [
@@ -31,13 +31,13 @@ const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
 /// Simulated time after the faults in which the users must reach every [`Milestone`]. The leader
 /// may wait for a time that a wrong clock has put minutes into the future.
 const FINISHING: Duration = Duration::from_secs(300);
-/// Simulated time in which everything must be well again after that: an update that replaces the
-/// tasks of all nodes one after the other may have just begun.
+/// The simulated time in which the cluster must then converge. It allows for an update that has
+/// just begun, and replaces the tasks of all nodes one at a time.
 const HEALING: Duration = Duration::from_secs(120);
-/// How long it must then stay well.
+/// How long the cluster must stay converged.
 const CALM: Duration = Duration::from_secs(5);
-/// The last look is repeated for this long: a scheduled job never stops writing, so an entry may be
-/// on its way.
+/// The final check is retried for this long, because a scheduled job never stops writing, so a log
+/// entry may be in flight.
 const LAST_LOOK: Duration = Duration::from_millis(200);
 /// Messages that may wait in a simulated socket.
 const SOCKET_MESSAGES: usize = 1 << 14;
@@ -46,10 +46,10 @@ const STEP: Duration = Duration::from_millis(5);
 /// Longest simulated time of a run.
 const DURATION: Duration = Duration::from_secs(600);
 
-/// A run that went well.
+/// The summary of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
-    /// Everything that happened, in one number.
+    /// A hash of all events in the run.
     pub trace_hash: u64,
     /// The number of events in the trace.
     pub events: u64,
@@ -93,7 +93,7 @@ impl Run<'_> {
         }
     }
 
-    /// Steps for `time`, and looks at everything after each step.
+    /// Runs the simulation for `time`, and runs all checks after each step.
     fn advance(&mut self, time: Duration) -> Result<(), Failure> {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
@@ -118,7 +118,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Steps until `unwell` finds nothing, for about `limit` at most. Returns how long that took.
+    /// Runs the simulation until `unwell` reports no problem, for at most about `limit`. Returns
+    /// how long that took.
     fn converge(
         &mut self,
         limit: Duration,

@@ -35,8 +35,8 @@ const OPTIONS: DeployOptions = DeployOptions {
 /// The update of a failing edition is rolled back after this long.
 const FAILING_DEADLINE_MS: u64 = 2_000;
 
-/// A fault can take the old task of a failing edition's `web`. Its update then ends without a
-/// rollback, and only this timeout ends the deployment.
+/// The deployment timeout for an edition that is meant to fail. If a fault kills the old task of
+/// `web`, the update ends without a rollback, and only this timeout ends the deployment.
 const FAILING_TIMEOUT_MS: u64 = 30_000;
 
 const MILESTONES: [Milestone; 6] = [
@@ -48,15 +48,15 @@ const MILESTONES: [Milestone; 6] = [
     Milestone::StackRemoved,
 ];
 
-/// What the files of a stack say.
+/// The variable contents of a stack's files.
 #[derive(Debug, Clone, Copy)]
 struct Files {
-    /// Another release replaces the tasks of `web`.
+    /// The release number. Changing it replaces the tasks of `web`.
     release: u64,
     has_worker: bool,
 }
 
-/// Takes one stack after the other through its life, until the faults have ended and all
+/// Runs one stack after another through its whole lifecycle, until the faults have ended and all
 /// [`MILESTONES`] are reached.
 pub(crate) async fn run_user(world: World) {
     let mut user = User { api: Api::new(world.clone()), stack: String::new(), requests: 0 };
@@ -97,7 +97,7 @@ impl User {
         self.api.insist(request).await.is_some() && self.follow(id).await
     }
 
-    /// The last service is invalid, so the others must not change either.
+    /// Deploys an edition whose last service is invalid. The other services must not change either.
     async fn send_broken_edition(&mut self) {
         let (id, mut items) = self.next_edition(Files { release: 3, has_worker: true });
         if let Some(Item { content: Content::Service(last), .. }) = items.last_mut() {
@@ -109,7 +109,8 @@ impl User {
         }
     }
 
-    /// No node fits the tasks of `web`, so its update rolls back, and `cache` has to follow.
+    /// Deploys an edition whose `web` tasks fit on no node. The update of `web` rolls back, and
+    /// `cache` must be rolled back with it.
     async fn deploy_failing_edition(&mut self) {
         let (id, mut items) = self.next_edition(Files { release: 4, has_worker: false });
         if let Some(Item { content: Content::Service(web), .. }) = items.last_mut() {
@@ -141,8 +142,8 @@ impl User {
         self.api.insist(request).await.is_some() && self.follow(id).await
     }
 
-    /// As the command line does it: first the versions, so that no deployment brings a service
-    /// back.
+    /// Removes the stack as the CLI does: its versions first, so that no deployment recreates a
+    /// service, and then its services.
     async fn remove(&mut self) {
         self.api.insist(RemoveStack(self.stack.clone())).await;
         let is_removed = |state: &State| state.stacks().all(|stack| stack.name != self.stack);
@@ -153,8 +154,8 @@ impl User {
         }
     }
 
-    /// Sends the first item ahead, as the pieces of a large stack are sent. Returns the request
-    /// with the others.
+    /// Uploads the first item in advance, as is done for the pieces of a large stack. Returns the
+    /// deployment request with the remaining items.
     async fn stage(&mut self, id: DeploymentId, mut items: Vec<Item>) -> Option<DeployStack> {
         let name = self.stack.clone();
         let before = self.api.decide(GetStack(name.clone())).await.ok();
@@ -250,14 +251,14 @@ pub(crate) fn unwell(state: &State) -> Vec<String> {
 pub(crate) struct StackWatch {
     /// The editions that have been the current version of their stack.
     committed: BTreeSet<String>,
-    /// The stacks of the last look.
+    /// The names of the stacks at the last check.
     names: BTreeSet<String>,
 }
 
 impl StackWatch {
-    /// A version has all that the user sent, no service gets a spec of an edition that does not
-    /// count, and a completed version has left nothing of another. Of a version that was rolled
-    /// back, nothing is left.
+    /// Checks that deployments are atomic. A version must contain everything that the user sent,
+    /// and no service may have a spec from an uncommitted edition. A completed version must leave
+    /// nothing of other versions, and a version that was rolled back must leave nothing of itself.
     pub(crate) fn look(&mut self, world: &World, state: &State) {
         for stack in state.stacks() {
             self.look_at_stack(world, state, stack);

@@ -31,7 +31,7 @@ impl Trace {
         self.0.lock()
     }
 
-    /// The simulated time of what is noted from now on.
+    /// Sets the simulated time for the events that are recorded next.
     pub fn set_now(&self, now: Duration) {
         self.lock().now = now;
     }
@@ -41,7 +41,7 @@ impl Trace {
         self.lock().now
     }
 
-    /// Something happened.
+    /// Records an event.
     pub fn note(&self, event: fmt::Arguments<'_>) {
         let text = event.to_string();
         let mut state = self.lock();
@@ -53,7 +53,7 @@ impl Trace {
         state.events += 1;
     }
 
-    /// A rule was broken.
+    /// Records the violation of a rule.
     pub fn violation(&self, rule: String) {
         self.note(format_args!("VIOLATION {rule}"));
         let mut state = self.lock();
@@ -66,7 +66,7 @@ impl Trace {
         self.lock().violations.clone()
     }
 
-    /// Everything so far, in one number.
+    /// Returns a hash of all events so far.
     pub fn hash(&self) -> u64 {
         self.lock().hasher.finish()
     }

@@ -8,8 +8,8 @@ use shoal_model::{NodeId, OperationId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The data of a volume, known by the number of its last write. No two writes of a run have the
-/// same number.
+/// The data of a volume, identified by the number of its last write. No two writes of a run have
+/// the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content(pub(crate) u64);
 
@@ -66,7 +66,7 @@ pub(crate) struct Staged {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Snapshot {
     pub(crate) content: Content,
-    /// In simulated time, which never jumps.
+    /// When the snapshot was taken, in simulated time, which never jumps.
     pub(crate) taken_at: Duration,
     pub(crate) epoch: u64,
     /// The serial of the transfer that takes this snapshot to a standby.
@@ -85,7 +85,7 @@ impl VolumeDisk {
         self.local.values_mut().for_each(|volume| volume.is_confirmed = false);
     }
 
-    /// Stages data in the place of whatever a cancelled operation has left for the same epoch.
+    /// Stages data, replacing anything that a cancelled operation has left for the same epoch.
     pub(crate) fn stage(&mut self, operation: OperationId, staged: Staged) {
         self.staged.retain(|_, other| other.marker != staged.marker);
         self.staged.insert(operation, staged);

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 
-/// The host of the users. All others have the number of their node.
+/// The number of the host on which the simulated users run. Every other host has its node's number.
 pub(crate) const USER: u64 = 0;
 
 /// Milliseconds that a packet takes.
@@ -49,7 +49,7 @@ struct Packet {
 
 struct Links {
     now: Duration,
-    /// In the order in which they were sent.
+    /// The packets in flight, in the order in which they were sent.
     packets: Vec<Packet>,
     listeners: BTreeMap<u64, UnboundedSender<(Halves, u64)>>,
     random: StdRng,
@@ -74,7 +74,7 @@ impl Wires {
             *due <= now && (from == to || !is_cut(*from, *to))
         };
         let packets = Vec::from_iter(links.packets.extract_if(.., arrives));
-        // An arrival may send another packet.
+        // Release the lock first, because delivering a packet may send another.
         drop(links);
         packets.into_iter().for_each(|packet| (packet.arrive)());
     }
@@ -105,7 +105,7 @@ impl Wires {
         }
     }
 
-    /// Returns when the packet is due, which is not before `earliest`.
+    /// Queues a packet, and returns its delivery time, which is not before `earliest`.
     fn send(
         &self,
         direction: Direction,
@@ -132,7 +132,7 @@ impl Wires {
 struct Pipe {
     wires: Wires,
     direction: Direction,
-    /// The writer has heard that the reader is gone.
+    /// Whether the writer has been notified that the reader was dropped.
     is_reset: Arc<AtomicBool>,
 }
 

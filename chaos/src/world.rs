@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Nodes 1 to this one take turns as managers: all of them but one have that role.
+/// Nodes 1 to `CANDIDATES` take turns as managers. At any time, all but one of them are managers.
 pub const CANDIDATES: u64 = 4;
 
 /// Nodes, each with an agent and an engine.
@@ -28,7 +28,7 @@ pub const NODES: u64 = 10;
 /// forever.
 pub(crate) const LEAVER: u64 = NODES;
 
-/// The shortest life that a cluster allows.
+/// The shortest certificate lifetime that a cluster allows.
 pub(crate) const CERTIFICATE_LIFE: Duration = Duration::from_secs(3600);
 
 /// Name of the host that the client runs on.
@@ -61,14 +61,14 @@ pub(crate) enum Outage {
     Isolation(u64),
 }
 
-/// What the users of a run want of the cluster and of its machines.
+/// The desired state of the cluster and its machines, as set by the simulated users.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// The candidate that was last chosen to be a worker.
     pub(crate) demoted: Option<u64>,
     /// The member whose log was damaged: its node, and the Raft id that it had.
     pub(crate) damaged: Option<(u64, RaftNodeId)>,
-    /// The machine that runs beside its original, and that nobody has chosen.
+    /// The cloned machine that runs alongside its original, and that the owner has not chosen.
     pub(crate) unchosen_clone: Option<u64>,
     /// The nodes that the user removes for good.
     pub(crate) removed: BTreeSet<u64>,
@@ -80,7 +80,7 @@ pub(crate) struct Plan {
     pub(crate) unlock_key: Option<UnlockKey>,
     /// The labels of the nodes.
     labels: BTreeMap<u64, Labels>,
-    /// By the name of the database whose primary node is to be lost.
+    /// The requested outages, keyed by the name of the database whose primary node is to be lost.
     pub(crate) outages: BTreeMap<&'static str, Outage>,
     /// The names of the services in each edition of a stack that was sent.
     pub(crate) editions: BTreeMap<String, Vec<String>>,
@@ -96,17 +96,17 @@ struct Known {
     /// Counts how often each node has started a manager.
     manager_starts: BTreeMap<u64, u64>,
     daemons: BTreeMap<u64, Lifecycle>,
-    /// The identity on the ports that each node opened last.
+    /// The identity with which each node most recently opened its ports.
     identities: BTreeMap<u64, IdentityHandle>,
     plan: Plan,
     registers: BTreeMap<ServiceId, Register>,
 }
 
-/// Clones share it.
+/// The machines and shared state of one simulation run. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct World {
     seed: u64,
-    /// Nodes 1 to this one can be managers.
+    /// Nodes 1 to `candidates` can be managers.
     candidates: u64,
     trace: Trace,
     machines: Arc<BTreeMap<u64, Machine>>,
@@ -172,7 +172,7 @@ impl World {
         self.machines.iter().map(|(number, machine)| (*number, machine))
     }
 
-    /// A seed of its own for every start of anything.
+    /// Returns a new seed on each call, so that each start of a component gets its own.
     pub(crate) fn fresh_seed(&self) -> u64 {
         let mut known = self.lock();
         known.starts += 1;
@@ -203,7 +203,7 @@ impl World {
         self.node_id(number).is_some_and(|id| self.lock().plan.leaving.contains(&id))
     }
 
-    /// The node is to get this label, with the value `true`.
+    /// Plans for the node to get this label, with the value `true`.
     pub(crate) fn want_label(&self, number: u64, key: &str) {
         self.lock()
             .plan
@@ -217,7 +217,8 @@ impl World {
         self.lock().plan.labels.get(&number).cloned().unwrap_or_default()
     }
 
-    /// From now on, users only finish what they have not reached yet.
+    /// Marks the end of the faults. After this, users only work towards the milestones that they
+    /// have not reached yet.
     pub(crate) fn end_faults(&self) {
         self.lock().have_faults_ended = true;
     }
@@ -262,7 +263,7 @@ impl World {
         self.lock().daemons.insert(number, daemon);
     }
 
-    /// A daemon is stopping, or its process is gone.
+    /// Forgets a node's daemon, because it is stopping or its process has exited.
     pub(crate) fn forget_daemon(&self, number: u64) {
         self.lock().daemons.remove(&number);
     }
@@ -275,7 +276,7 @@ impl World {
         self.lock().identities.insert(number, identity);
     }
 
-    /// The machine is gone, with its key.
+    /// Forgets a machine's identity, because the machine and its key were deleted.
     pub(crate) fn forget_identity(&self, number: u64) {
         self.lock().identities.remove(&number);
     }
@@ -323,7 +324,7 @@ impl World {
         Some((*self.lock().manager_starts.get(&number)?, state))
     }
 
-    /// The manager that believes to lead in the highest term.
+    /// Returns the manager that believes it is the leader, preferring the highest term.
     pub fn leader(&self) -> Option<u64> {
         let leading = self.candidates().filter_map(|number| match self.leadership(number)? {
             Leadership::Leader { term } => Some((term, number)),

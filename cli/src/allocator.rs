@@ -14,8 +14,8 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::{CStr, c_char, c_int};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The largest block that the daemon takes from mimalloc. The store's objects and the nodes of its
-/// maps are smaller.
+/// The largest block that the daemon allocates with mimalloc. The store's objects and the nodes of
+/// its maps are smaller.
 const DAEMON_BYTES_MAX: usize = 8 << 10;
 
 /// glibc calls this with the arguments of `main`, before Rust's runtime allocates anything.
@@ -128,7 +128,8 @@ mod tests {
     fn a_block_keeps_its_content_and_alignment_when_it_moves_to_the_other_allocator() {
         let allocator = BySize { mimalloc_bytes_max: AtomicUsize::new(1000) };
         let mut layout = Layout::from_size_align(100, 256).unwrap();
-        // SAFETY: the block always has at least 100 bytes, and `layout` follows its size.
+        // SAFETY: the block always has at least 100 bytes, and `layout` always matches its current
+        // size.
         unsafe {
             let mut block = allocator.alloc(layout);
             block.write_bytes(7, 100);

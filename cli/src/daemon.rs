@@ -61,7 +61,7 @@ pub(crate) fn run_if_invoked(page: ServePage) -> Option<std::process::ExitCode> 
 /// Parses `args` if they start the daemon. The client's global flags are not accepted here.
 fn invoked(args: Vec<OsString>) -> Option<Result<Invocation, clap::Error>> {
     let (program, rest) = match args.as_slice() {
-        // Helpers are started under other names.
+        // The daemon starts its helper processes under other names, so they don't match `dockerd`.
         [name, rest @ ..] if Path::new(name).ends_with("dockerd") => (Program::Dockerd, rest),
         [_, command, rest @ ..] if command == "daemon" => (Program::Shoal, rest),
         _ => return None,
@@ -129,7 +129,8 @@ pub(crate) fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
     }
 }
 
-/// Tells `shoal doctor` what the daemon would find, since `cli/host` does not depend on the daemon.
+/// Returns the settings and state that the daemon would start with, for `shoal doctor`. This is
+/// done here because `cli/host` does not depend on the daemon.
 pub(crate) fn setup(data_root: Option<&Path>) -> DaemonSetup {
     let found = shoal_daemon::preflight(data_root);
     DaemonSetup {

@@ -1,4 +1,5 @@
-//! The limits of `shoal stack-editor`, in which a manager's dashboard loads a Compose file.
+//! Sets the resource limits of `shoal stack-editor`, the process in which a manager's dashboard
+//! loads a Compose file.
 
 use shoal_runtime::sandbox::{Resource, Sandbox};
 use std::io;

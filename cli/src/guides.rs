@@ -43,8 +43,8 @@ fn refusal(words: &[String], is_complete: bool) -> Option<clap::Error> {
     })
 }
 
-/// The lines of a page's `sh` blocks, which are complete commands, and the code in its sentences,
-/// which need not be.
+/// Returns the code on a page: the lines of its `sh` blocks, which must be complete commands, and
+/// its inline code, which may be partial.
 fn code_of(page: &str) -> Vec<(String, bool)> {
     let mut code = Vec::new();
     for (index, part) in page.split("```").enumerate() {

@@ -17,7 +17,8 @@ use std::process::ExitCode;
 
 static PAGE: PageFiles = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
 
-/// The access port serves the dashboard with the code of `shoal ui`.
+/// The handler with which the access port serves the dashboard. It uses the same code as `shoal
+/// ui`.
 const SERVE_PAGE: ServePage = |request, connect| shoal_client::serve_page(PAGE, request, connect);
 
 const SERVER: Server = Server {

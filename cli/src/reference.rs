@@ -36,8 +36,8 @@ fn golden_reference_of_the_command_line() {
 
 struct Page {
     text: String,
-    /// The first command that had each description and table of flags. `container run` then only
-    /// refers to `run`.
+    /// Maps each description and table of flags to the first command that had them, so that a
+    /// duplicate such as `container run` only refers to `run`.
     described: BTreeMap<String, String>,
 }
 

@@ -47,7 +47,7 @@ impl<T: Clone + Default + PartialEq> Subscription<T> {
         Self { receiver: Some(sender.subscribe()), seen: T::default() }
     }
 
-    /// Returns when there may be something new to [`Self::refresh`].
+    /// Waits until a new value may be available to [`Self::refresh`].
     pub(crate) async fn changed(&mut self) {
         if let Some(receiver) = &mut self.receiver
             && receiver.changed().await.is_ok()

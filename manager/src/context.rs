@@ -52,24 +52,24 @@ pub struct Context {
     /// run.
     pub analysis_results: AnalysisResults,
     pub lost_images: LostImages,
-    /// The condition `quorum_lost`, while this manager has it. All others are in the store:
-    /// `State::conditions`.
+    /// The `quorum_lost` condition, while it is active on this manager. All other conditions are in
+    /// the store: `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// Whether any node has had a session with this manager. A clone of a cluster's only manager
     /// also becomes leader. But every node, even the clone's own, connects to the original until
     /// the clone's daemon takes over.
     pub is_reached: watch::Sender<bool>,
-    /// What the checks of ingress nodes have found, while this manager leads.
+    /// The results of the checks of ingress nodes, while this manager is the leader.
     pub ingress: watch::Sender<IngressFindings>,
-    /// What the routes' host names resolve to, while this manager leads.
+    /// The DNS lookup results for the routes' host names, while this manager is the leader.
     pub lookups: watch::Sender<Arc<Lookups>>,
     /// The clients of the DNS and floating IP providers, with their rate limits.
     pub providers: Providers,
-    /// `None` in a manager without a host.
+    /// The client for image registries. `None` in a manager without a host.
     pub registries: Option<Arc<dyn Registries>>,
     /// The client for queries to nodes. `None` in a manager without a host.
     pub nodes: Option<Nodes>,
-    /// What this manager has measured of the memory of nodes and services.
+    /// This manager's memory measurements of nodes and services.
     pub gauge: Gauge,
     /// Each node's remaining write budget on this manager.
     pub budgets: Budgets,
@@ -184,7 +184,8 @@ impl Context {
             if !matches!(outcome, Err(ProposeError::Rejected(_))) {
                 break;
             }
-            // Requests that arrive together all choose the same free address.
+            // Retry under the exclusive lock. Otherwise concurrent requests would all choose the
+            // same free address again.
             let _alone = timeout(TURN_WAIT_MAX, self.turns.write()).await;
             outcome = attempt(&*self.fresh_view().await?).await?;
         }

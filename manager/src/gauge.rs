@@ -44,7 +44,7 @@ const IDLE_PAUSE: Duration = Duration::from_secs(600);
 pub struct Gauge {
     nodes: Option<Nodes>,
     known: Arc<Mutex<Known>>,
-    /// Held during a refresh, so that many requests at once cause only one.
+    /// Held during a refresh, so that concurrent requests cause only one refresh.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -60,18 +60,18 @@ impl Gauge {
         Self { nodes, ..Self::default() }
     }
 
-    /// `state` with the last readings.
+    /// Returns `state` with the latest memory readings attached.
     pub(crate) fn attach(&self, state: &State) -> State {
         state.with_readings(Arc::clone(&self.known.lock().readings))
     }
 
-    /// `state` with readings that are fresh enough for a decision.
+    /// Returns `state` with memory readings attached that are fresh enough for a decision.
     pub(crate) async fn measure(&self, state: &State) -> State {
         self.refresh(state).await;
         self.attach(state)
     }
 
-    /// Asks the nodes that may be short of memory. Returns whether there were any.
+    /// Queries the nodes that may be short of memory. Returns whether there were any.
     pub(crate) fn refresh<'a>(&'a self, state: &'a State) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let now = Instant::now();
@@ -94,7 +94,8 @@ impl Gauge {
         poller::poll(&store, MemoryPoller { gauge: &self, store: &store, rounds: 0 }).await;
     }
 
-    /// The nodes of one round: of those that are due, the ones that have waited longest.
+    /// Chooses the nodes to query in one round: among the nodes that are due, those that have
+    /// waited longest.
     fn choose(&self, state: &State, is_due: impl Fn(&Known, NodeId) -> bool) -> Vec<NodeId> {
         if self.nodes.is_none() {
             return Vec::new();
@@ -158,7 +159,7 @@ impl Poller for MemoryPoller<'_> {
         })
     }
 
-    /// A task has started.
+    /// Whether the change means that a task has started.
     fn is_relevant(change: &Change) -> bool {
         let runs = |task: &Task| task.status.state == TaskState::Running;
         match (&change.before, &change.after) {

@@ -32,7 +32,8 @@ pub(crate) async fn run(context: Context) {
     runner::while_leading(&context, lead).await;
 }
 
-/// What the nodes have at these paths. A node that fails to answer is left out.
+/// Queries the nodes about what exists at these host paths. A node that fails to respond is left
+/// out of the result.
 pub(crate) async fn inspect(context: &Context, questions: PathQuestions) -> PathAnswers {
     ask_all(context, questions, false).await
 }
@@ -71,14 +72,15 @@ impl Poller for PathPoller<'_> {
             let is_awaited = !scan::awaited(&state).is_empty();
             drop(state);
             if let Err(failure) = context.propose_chunks(writes).await {
-                tracing::debug!(err = %failure.error, "the nodes will be asked for their paths again");
+                tracing::debug!(err = %failure.error, "failed to record the nodes' host paths; \
+                     they will be queried again");
             }
             let idle = if is_awaited { Duration::ZERO } else { IDLE_PERIOD };
             Pause::UntilChange { min: PAUSE_MIN, idle }
         })
     }
 
-    /// A task begins to wait, or a node starts to accept tasks.
+    /// Whether the change concerns a waiting task, or makes a node start to accept tasks.
     fn is_relevant(change: &Change) -> bool {
         match (&change.before, &change.after) {
             (_, Some(Entity::Task(task))) => scan::is_waiting(task),

@@ -17,7 +17,7 @@ const HEAD_START: Duration = Duration::from_millis(500);
 /// arrives within a renewal's five-second timeout.
 const HEAD_STARTS_MAX: u32 = 3;
 
-/// Why there is no certificate.
+/// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     #[error(transparent)]
@@ -26,12 +26,12 @@ pub enum IssueError {
     External(String),
 }
 
-/// Signs for one root of a cluster.
+/// Signs certificates for one of the cluster's root CAs.
 #[derive(Clone, Copy)]
 pub(crate) struct Issuer<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) root: &'a RootCa,
-    /// Shown to external services.
+    /// The identity that is presented to external CAs.
     pub(crate) caller: Option<&'a Identity>,
     pub(crate) now: Timestamp,
 }

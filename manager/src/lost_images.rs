@@ -11,7 +11,7 @@ type Lookup = Box<dyn Fn(&State, &Reference) -> bool + Send + Sync>;
 pub struct LostImages(Arc<OnceLock<Lookup>>);
 
 impl LostImages {
-    /// Only the first call counts.
+    /// Sets the function that looks up images. Only the first call has an effect.
     pub(crate) fn answer_with(&self, lookup: Lookup) {
         self.0.get_or_init(|| lookup);
     }

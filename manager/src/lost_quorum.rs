@@ -49,7 +49,7 @@ pub(crate) async fn run(context: Context, connector: Arc<dyn Connector>, own: No
     context.cancel.run_until_cancelled(work).await;
 }
 
-/// Returns as soon as this manager has a leader.
+/// Monitors an outage, and returns as soon as this manager has a leader again.
 async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId) {
     let began = Instant::now();
     let since = context.clock.now();
@@ -78,7 +78,7 @@ fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> 
     let all = voters.len();
     let reachable = voters.iter().filter(|voter| voter.reachable).count();
     if all == 0 || reachable > all / 2 {
-        let text = "although no majority of the managers is missing; see its daemon's log";
+        let text = "although most managers are reachable; see its daemon's log";
         return (lasted >= ELECTION_MAX).then(|| text.to_owned());
     }
     let missing = voters
@@ -86,8 +86,8 @@ fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> 
         .filter(|voter| !voter.reachable)
         .map(|voter| format!("`{}`", name(voter.node_id)));
     Some(format!(
-        "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the network. \
-         If a missing manager is running, `shoal status` on it says what is wrong",
+        "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the \
+         network. If a missing manager is running, run `shoal status` on it to see what is wrong",
         listed(missing)
     ))
 }

@@ -78,7 +78,7 @@ pub struct ManagerOptions {
     pub node_id: NodeId,
     /// Where others reach this node's control port.
     pub advertise: SocketAddr,
-    /// How to begin.
+    /// Whether to create a new cluster or join an existing one.
     pub start: Start,
     /// Raft's timing for a cluster with the default ticks.
     pub timing: Timing,
@@ -91,14 +91,14 @@ pub struct ManagerOptions {
     pub clock: Arc<dyn WallClock>,
     /// The source of ids and secrets, which tests replace.
     pub ids: Arc<dyn IdSource>,
-    /// Seam: decides election timeouts.
+    /// The seed for the randomized election timeouts, which tests can set.
     pub seed: u64,
     /// Without a host, the manager queries no nodes, emits no events, and does neither autoscaling
     /// nor automatic image updates.
     pub host: Option<Host>,
 }
 
-/// How a manager begins.
+/// Whether a manager creates a new cluster or joins an existing one.
 #[derive(Debug)]
 pub enum Start {
     /// The first manager of a new cluster, with the entries of [`Founding::first`].
@@ -132,8 +132,8 @@ pub enum ManagerError {
 }
 
 impl ManagerError {
-    /// Whether the disk has lost or changed something, so that only a new log helps. See
-    /// [`Newcomer::give_up_log`].
+    /// Whether data on the disk was lost or corrupted, so that the manager needs a new Raft log.
+    /// See [`Newcomer::give_up_log`].
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Record(err) => matches!(err, RecordError::Decode { .. }),
@@ -149,7 +149,8 @@ impl ManagerError {
 pub struct Manager;
 
 impl Manager {
-    /// Starts a manager. Returns as soon as it serves; it may not know a leader yet.
+    /// Starts a manager. Returns as soon as it is serving requests, even if it does not know a
+    /// leader yet.
     ///
     /// # Errors
     /// See [`ManagerError`]; nothing runs then.
@@ -263,7 +264,11 @@ async fn start_raft(
 ) -> Result<RaftHandle, ManagerError> {
     let timing = options.timing.scaled(ticks);
     if ticks != RaftTicks::default() {
-        tracing::info!(heartbeat = ?timing.heartbeat, lease = ?timing.election_max, "Raft uses the cluster's ticks");
+        tracing::info!(
+            heartbeat = ?timing.heartbeat,
+            lease = ?timing.election_max,
+            "Raft uses the cluster's heartbeat and election tick settings"
+        );
     }
     RaftHandle::start(RaftOptions {
         // Raft ids are never reused, so a log directory named after one is never reused either.
@@ -429,7 +434,8 @@ impl ManagerHandle {
         })
     }
 
-    /// Whether any node has had a session with this manager. Until then it may be a clone.
+    /// Whether any node has had a session with this manager. Until then, this manager may be
+    /// running on a clone of the real machine.
     pub fn is_reached(&self) -> bool {
         *self.parts.context.is_reached.borrow()
     }
@@ -488,7 +494,8 @@ impl ManagerHandle {
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();
         parts.tasks.spawn(async move { roles.run().await }.boxed());
-        // The tasks hold the parts, and end when the parts are shut down.
+        // These tokio tasks each own a handle, and so keep the manager's parts alive. They end when
+        // the parts are shut down.
         let handle = self.clone();
         parts.tasks.spawn(async move { handle.follow_settings(ticks).await }.boxed());
         let handle = self.clone();

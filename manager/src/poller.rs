@@ -58,7 +58,8 @@ pub(crate) async fn poll<P: Poller>(store: &Store, mut poller: P) {
     }
 }
 
-/// Also returns if the watcher has missed changes, since one of those may have been relevant.
+/// Waits for a relevant change. Also returns if the watcher has missed changes, since one of those
+/// may have been relevant.
 async fn relevant_change<P: Poller>(mut watcher: Watcher) {
     loop {
         match watcher.next().await {

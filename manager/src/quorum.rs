@@ -19,7 +19,8 @@ pub(crate) async fn probe(
     own: NodeId,
 ) -> Vec<Member> {
     let probes = members.into_iter().filter(|member| member.voter).map(|member| async move {
-        // Every running manager answers a watch at once, with or without a leader.
+        // Probe with a watch request, because every running manager answers it immediately, with or
+        // without a leader.
         let answer = async {
             let expect = Expect::Node(member.node_id, member.key);
             let mut stream =

@@ -1,4 +1,5 @@
-//! Support for tests: a consensus of one in memory, a clock and ids that repeat.
+//! Support for tests: an in-memory consensus with one member, a manual clock, and deterministic
+//! ids.
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ impl ManualClock {
         Self(AtomicI64::new(now.0))
     }
 
-    /// Moves on.
+    /// Advances the clock.
     pub(crate) fn advance(&self, by: Duration) {
         let next = self.now().plus(by);
         self.0.store(next.0, Ordering::Relaxed);
@@ -54,8 +55,8 @@ impl IdSource for CountingIds {
     }
 }
 
-/// A consensus of one member in memory: proposals are applied at once. Failures are given in
-/// advance.
+/// An in-memory consensus with one member, which applies proposals immediately. Tests can queue
+/// failures in advance.
 pub(crate) struct LocalConsensus {
     store: Store,
     clock: Arc<dyn WallClock>,
@@ -68,14 +69,14 @@ pub(crate) struct LocalConsensus {
 /// Whether a proposal that fails takes effect nevertheless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Applied {
-    /// It does, and only the answer is lost.
+    /// The proposal takes effect, and only the response is lost.
     Yes,
-    /// It does not.
+    /// The proposal has no effect.
     No,
 }
 
 impl LocalConsensus {
-    /// Leads over `store` in term 1, without members.
+    /// Creates a consensus over `store` that is the leader in term 1, and has no members.
     pub(crate) fn new(store: Store, clock: Arc<dyn WallClock>) -> Self {
         let index = store.view().version().0;
         Self {
@@ -93,7 +94,7 @@ impl LocalConsensus {
         self.leadership.send_replace(leadership);
     }
 
-    /// The next proposal that has no failure yet fails with `error`.
+    /// Queues a failure. Each proposal consumes one queued failure, in order.
     pub(crate) fn fail_next(&self, error: ProposeError, applied: Applied) {
         self.failures.lock().push_back((error, applied));
     }
@@ -132,7 +133,7 @@ impl Consensus for LocalConsensus {
         author: Option<std::sync::Arc<shoal_model::Author>>,
         actions: Vec<StoreAction>,
     ) -> Result<Version, ProposeError> {
-        // Other requests run while a real proposal is under way.
+        // Yield, because other requests run while a real proposal is in progress.
         tokio::task::yield_now().await;
         self.check_leader()?;
         if actions.len() > ACTIONS_PER_COMMAND_MAX {

@@ -19,7 +19,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// programs write soon after they start, so the pause grows while no task starts or stops.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Polls whenever this manager leads, until it stops.
+/// Polls the nodes whenever this manager is the leader, until the manager stops.
 pub(crate) async fn run(context: Context) {
     let lead = |term: Context| {
         async move {
@@ -45,7 +45,8 @@ pub(crate) async fn refresh(context: &Context, state: &State, stack: Option<&str
     let leader = Context { gate: None, author: None, ..context.clone() };
     let writes = scan::writes(state, &answers, context.clock.now());
     if let Err(failure) = leader.propose_chunks(writes).await {
-        tracing::debug!(err = %failure.error, "the nodes will be asked for written files again");
+        tracing::debug!(err = %failure.error, "failed to record the files written to uploaded bind \
+             mounts; the nodes will be queried again");
     }
     answers
 }
@@ -68,7 +69,8 @@ impl Poller for CopyPoller<'_> {
         })
     }
 
-    /// A task that may have uploaded bind mounts starts or ends, or a node returns or is removed.
+    /// Whether the change starts or ends a task that may have uploaded bind mounts, or means that a
+    /// node has returned or was removed.
     fn is_relevant(change: &Change) -> bool {
         match (&change.before, &change.after) {
             (Some(Entity::Task(old)), Some(Entity::Task(new))) => {

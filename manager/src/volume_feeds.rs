@@ -31,7 +31,7 @@ struct Term {
     found: BTreeMap<NodeId, Vec<FoundData>>,
 }
 
-/// One stream.
+/// One node's volume stream.
 #[derive(Debug)]
 pub(crate) struct Feed {
     pub(crate) node_id: NodeId,
@@ -56,7 +56,8 @@ impl VolumeFeeds {
         });
     }
 
-    /// Opens a feed, and ends the node's earlier one. `None`: this manager does not lead.
+    /// Opens a feed, and closes the node's earlier feed. Returns `None` if this manager is not the
+    /// leader.
     pub(crate) fn open(&self, node_id: NodeId) -> Option<Arc<Feed>> {
         let mut guard = self.term();
         let term = guard.as_mut()?;

@@ -1,5 +1,5 @@
-//! How much one node may make the leader write to Raft: a token bucket for each node and kind of
-//! write.
+//! Rate-limits the Raft writes that one node can cause on the leader, with a token bucket for each
+//! node and kind of write.
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -20,7 +20,7 @@ const WRITE_BYTES_PER_S: u64 = 64 << 10;
 /// description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// The node's description, volumes, holds and farewells.
+    /// The node's description, its volumes, and its announcements of a restart or a shutdown.
     Node,
     /// The statuses of the node's tasks.
     Tasks,
@@ -31,8 +31,8 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// The minimum cost of a write. A change to a node object causes work for the control loops and
-    /// for all other nodes.
+    /// The minimum number of bytes charged for a write. It is higher for a node object, because
+    /// changing one causes work for the control loops and for all other nodes.
     const fn bytes_min(self) -> u64 {
         match self {
             Self::Node => 32 << 10,

@@ -1,4 +1,4 @@
-//! Networks across hosts: users' specs and the managers' allocations.
+//! Multi-host networks: users' specs and the managers' allocations.
 //!
 //! An overlay network is routed: every address is a /32 (and a /128) behind the host that has it.
 //! Nodes lease blocks of IPv4 addresses; an IPv6 address follows from the IPv4 address of the same
@@ -16,7 +16,7 @@ pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 /// The option of an attachment that names its interface.
 pub const ENDPOINT_INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 
-/// An entry of [`ENDPOINT_SYSCTLS`] is not a setting of the interface.
+/// The error for an entry of [`ENDPOINT_SYSCTLS`] that is not a per-interface setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{entry}` is not a sysctl of the interface")]
 pub struct InvalidSysctl {
@@ -74,9 +74,11 @@ pub struct NetworkSpec {
     pub ingress: bool,
     /// Endpoints have IPv6 addresses too.
     pub ipv6: bool,
-    /// MTU of its containers' interfaces in bytes; `None`: the most that the path allows.
+    /// The MTU of the containers' interfaces, in bytes. `None` selects the largest MTU that the
+    /// path allows.
     pub mtu: Option<u32>,
-    /// Addresses that the user asks for; empty: from the cluster's pools.
+    /// The address ranges that the user requests. If empty, they are allocated from the cluster's
+    /// pools.
     pub ipam: Vec<IpamConfig>,
     /// Driver options as the user wrote them, for `network inspect`.
     pub options: Labels,
@@ -98,7 +100,7 @@ pub enum LocalDriver {
 }
 
 impl LocalDriver {
-    /// The word in Docker's API.
+    /// The driver's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Bridge => "bridge",
@@ -108,7 +110,7 @@ impl LocalDriver {
     }
 }
 
-/// All that a node needs to make its own instance of a network.
+/// The settings from which each node creates its own local instance of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalDefinition {
     pub driver: LocalDriver,
@@ -136,7 +138,7 @@ pub struct LocalAttachment {
     pub options: Labels,
 }
 
-/// Addresses that a user asks for.
+/// An address range that a user requests for a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IpamConfig {
     pub subnet: IpNet,
@@ -153,9 +155,9 @@ pub struct Subnets {
     /// The address that containers see as their router. It is not assigned to any host, but every
     /// host answers for it.
     pub gateway: Ipv4Addr,
-    /// Where leases and virtual IPs are taken from; within `ipv4`.
+    /// The part of `ipv4` from which leases and virtual IPs are allocated.
     pub range: Ipv4Net,
-    /// IPv6, at least as many host bits as IPv4 has.
+    /// The IPv6 subnet, which has at least as many host bits as the IPv4 subnet.
     pub ipv6: Option<Ipv6Net>,
     /// The router of the IPv6 subnet.
     pub gateway_ipv6: Option<Ipv6Addr>,
@@ -184,7 +186,7 @@ impl Subnets {
     }
 }
 
-/// A network across hosts.
+/// A multi-host network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     pub id: NetworkId,
@@ -226,11 +228,11 @@ pub struct AddressLease {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub network_id: NetworkId,
-    /// IPv4, within a lease of its node.
+    /// The IPv4 address, which lies in a block leased by the endpoint's node.
     pub ipv4: Ipv4Addr,
-    /// IPv6, where the network has it.
+    /// The IPv6 address, if the network has IPv6.
     pub ipv6: Option<Ipv6Addr>,
-    /// Additional names that it answers to in this network.
+    /// Additional DNS names of the endpoint in this network.
     pub aliases: Vec<String>,
 }
 
@@ -247,7 +249,7 @@ pub struct NetworkAttachment {
 pub struct ServiceVip {
     pub network_id: NetworkId,
     pub ipv4: Ipv4Addr,
-    /// IPv6, where the network has it.
+    /// The IPv6 address, if the network has IPv6.
     pub ipv6: Option<Ipv6Addr>,
 }
 
@@ -269,7 +271,7 @@ pub struct Attachment {
 pub struct AttachmentRequest {
     /// Name or id of the network.
     pub network: String,
-    /// A fixed address; `None`: any.
+    /// The requested static address. If `None`, any free address is assigned.
     pub ipv4: Option<Ipv4Addr>,
     pub aliases: Vec<String>,
 }
@@ -281,7 +283,7 @@ pub struct WireGuardDescription {
     pub public_key: [u8; 32],
     /// The key that will be in use once every node knows it.
     pub next_key: Option<[u8; 32]>,
-    /// UDP port that it listens at.
+    /// The UDP port on which WireGuard listens.
     pub port: u16,
     /// `kernel` or `userspace`.
     pub backend: WireGuardBackend,
@@ -297,7 +299,7 @@ pub enum WireGuardBackend {
 }
 
 impl WireGuardBackend {
-    /// The word on the command line and in tables.
+    /// The backend's name on the command line and in tables.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Kernel => "kernel",

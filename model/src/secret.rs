@@ -8,18 +8,19 @@ use crate::{Labels, Meta, SecretId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Maximum bytes of all files of one task. They travel in one message.
+/// The maximum total size in bytes of one task's secrets and configs, which are sent in a single
+/// message.
 pub const TASK_FILES_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum bytes of a secret that is given as a variable. Linux starts no program with a variable
-/// of over 128 KiB.
+/// The maximum size in bytes of a secret that is passed as an environment variable. Linux refuses
+/// to start a program with a variable larger than 128 KiB.
 pub const VARIABLE_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum bytes of all such variables of one task. Linux usually allows 2 MiB for all arguments
-/// and variables.
+/// The maximum total size in bytes of one task's secrets that are passed as environment variables.
+/// Linux usually allows 2 MiB for all arguments and variables.
 pub const TASK_VARIABLES_BYTES_MAX: usize = 512 << 10;
 
-/// Secrets and configs have separate namespaces.
+/// Distinguishes secrets from configs. The two kinds have separate namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SecretKind {
     Secret,
@@ -86,7 +87,7 @@ pub struct SecretRef {
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
-    /// Pinned by the leader, see [`Secret::revision`].
+    /// The secret's revision, as pinned by the leader. See [`Secret::revision`].
     pub revision: u64,
     /// [`Self::target`] is the name of an environment variable, and the container gets no file.
     #[serde(default, with = "Setting::<9, 320>")]
@@ -96,11 +97,19 @@ pub struct SecretRef {
 /// Why the data of a secret can't be the value of a variable. No message quotes the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitValue {
-    #[error("a variable can't hold a NUL byte: mount the secret as a file, or store it as base64")]
+    #[error(
+        "an environment variable can't contain a NUL byte: mount the secret as a file, or store \
+         it as base64"
+    )]
     Nul,
-    #[error("a variable must be UTF-8: mount the secret as a file, or store it as base64")]
+    #[error(
+        "an environment variable must be UTF-8: mount the secret as a file, or store it as base64"
+    )]
     NotText,
-    #[error("a variable has at most {VARIABLE_BYTES_MAX} bytes: mount the secret as a file")]
+    #[error(
+        "an environment variable is limited to {VARIABLE_BYTES_MAX} bytes: mount the secret as a \
+         file"
+    )]
     TooLarge,
 }
 
@@ -126,11 +135,12 @@ pub fn variable_value(data: &[u8]) -> Result<&str, UnfitValue> {
 pub struct TaskFile {
     /// The file's content, with its placeholders filled in.
     pub content: Revision,
-    /// The signal for a container that had an older revision of the file.
+    /// The signal to send to a container that had an older revision of the file.
     pub signal: Option<String>,
 }
 
-/// A task's files in the order of its references, or why it can't have them.
+/// A task's secret and config files, in the order of the spec's references, or the error that
+/// prevented producing them.
 pub type TaskFiles = Result<Vec<TaskFile>, ReportedError>;
 
 impl SecretKind {
@@ -158,7 +168,7 @@ impl SecretKind {
         }
     }
 
-    /// Where a target is in the container.
+    /// Returns the absolute path in the container for a reference's `target`.
     pub fn path_of(self, target: &str) -> String {
         let is_below = self == Self::Secret && !target.starts_with('/');
         let base = if is_below { "/run/secrets" } else { "" };
@@ -178,7 +188,7 @@ impl OnChange {
     pub const LABEL: &str = "shoal.on-change";
 }
 
-/// A text is not an [`OnChange`].
+/// The error for a string that is not a valid [`OnChange`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}`: expected restart, signal=NAME or none")]
 pub struct InvalidOnChange {
@@ -214,8 +224,8 @@ impl Secret {
         self.stack.name(&self.spec.labels)
     }
 
-    /// The pinned revision, or the next newer one that is kept. An in-place change keeps no older
-    /// revision, so all tasks get the new data.
+    /// Returns the `pinned` revision or, if that is not retained, the next newer one. An in-place
+    /// change retains no older revision, so all tasks get the new data.
     pub fn revision(&self, pinned: u64) -> &Revision {
         self.older.iter().find(|revision| revision.number >= pinned).unwrap_or(&self.newest)
     }
@@ -238,7 +248,8 @@ impl SecretRef {
         }
     }
 
-    /// The absolute path in the container. It means nothing for a variable.
+    /// Returns the file's absolute path in the container. The result is meaningless if the secret
+    /// is passed as an environment variable.
     pub fn path(&self) -> String {
         self.kind.path_of(&self.target)
     }

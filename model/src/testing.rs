@@ -2,8 +2,9 @@
 //! `Task { slot: 3, ..testing::task(id) }`. A new field then needs one line here and none in the
 //! tests.
 //!
-//! No cargo feature guards this module: tests would then compile every crate a second time.
-//! Production code never calls it, so the linker drops it from the binary.
+//! This module is not behind a cargo feature, because a feature would make test builds compile
+//! every crate a second time. Production code never calls the module, so the linker drops it from
+//! the binary.
 
 use crate::cluster::{JoinSecret, RootCa};
 use crate::primitives::redacted::Redacted;
@@ -154,7 +155,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
     }
 }
 
-/// A status with nothing but its state.
+/// Returns a status in which only the state is set.
 pub fn status(state: TaskState) -> TaskStatus {
     TaskStatus { state, ..TaskStatus::default() }
 }

@@ -46,9 +46,9 @@ pub struct NodeNetCheck {
 pub struct PeerCheck {
     pub node_id: NodeId,
     pub name: String,
-    /// How packets get there.
+    /// How packets reach the peer.
     pub path: PeerPath,
-    /// Where WireGuard sends to.
+    /// The address to which WireGuard sends the peer's packets.
     pub endpoint: Option<SocketAddr>,
     /// Time since the last handshake, in milliseconds; `None`: never.
     pub handshake_age_ms: Option<u64>,

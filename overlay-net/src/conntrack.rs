@@ -197,7 +197,7 @@ fn wake_clients(mut open: Vec<Stale>) {
     }
     open.retain(|it| it.cure == Cure::Reset);
     if let Err(err) = remove(open) {
-        tracing::warn!(%err, "failed to forget connections that were reset");
+        tracing::warn!(%err, "failed to remove reset connections from the conntrack table");
     }
 }
 
@@ -264,7 +264,8 @@ mod tests {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Tracks a connection from a fixed client port to the virtual IP, balanced to `backend`.
+    /// Adds a conntrack entry for a connection from a fixed client port to the virtual IP,
+    /// load-balanced to `backend`.
     fn begin(backend: &str) {
         begin_with("", backend);
     }
@@ -305,7 +306,7 @@ mod tests {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
             let add = ["address", "add", "192.0.2.1/32", "dev", "lo"];
             assert!(Command::new("ip").args(add).status().unwrap().success());
-            // The last two are a container on this host, and a server elsewhere.
+            // The last two destinations stand for a container on this host and for a remote server.
             for to in ["192.0.2.1", "127.0.0.53", "10.1.0.5", "198.51.100.8"] {
                 conntrack(&format!("-I -p udp -s 10.1.0.2 -d {to} --sport 4000 --dport 53 -t 60"));
             }

@@ -27,12 +27,12 @@ impl InstanceTag {
         format!("s{}", self.0)
     }
 
-    /// Prefixes of the bridges and of the links on them.
+    /// Returns the name prefixes of this instance's bridges and of the links attached to them.
     pub(crate) fn local_prefixes(&self) -> [String; 2] {
         [format!("s{}-", self.0), format!("s{}v", self.0)]
     }
 
-    /// The host's end of a container's interface in the overlay.
+    /// Returns the name of the host's end of a container's overlay interface.
     pub(crate) fn overlay_link_name(&self, container: &str, interface: &str) -> String {
         let mut hash = fnv(format!("{container}/{interface}").as_bytes());
         let digits: String = (0..7).map(|_| take_digit(&mut hash)).collect();

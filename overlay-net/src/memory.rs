@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 /// Name of the file.
 const FILE: &str = "overlay.learnt";
 
-/// The file of one node. Clones share it.
+/// A handle to the file in which one node saves this information. Clones share the same file.
 #[derive(Debug, Clone)]
 pub struct Memory(Arc<Mutex<Kept>>);
 
@@ -39,8 +39,8 @@ enum MemoryFile {
     V1 { owner: (ClusterId, NodeId), learnt: Learnt },
 }
 
-/// What the daemon has learnt about its peers and its lease. The default is what a node assumes
-/// when it knows nothing.
+/// The saved information about the daemon's peers and its lease. The default value is what a node
+/// assumes when it has no information.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Learnt {
     pub(crate) lease_lost: bool,
@@ -58,7 +58,8 @@ pub(crate) struct Detour {
     pub(crate) relayed: Option<Relayed>,
 }
 
-/// A peer's relay, and the device's counters when the peer was last heard directly.
+/// The relay through which a peer is reached, and the device's byte counters at the time of the
+/// last direct packet from the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Relayed {
     pub(crate) relay: NodeId,
@@ -67,7 +68,8 @@ pub(crate) struct Relayed {
 }
 
 impl Memory {
-    /// Reads the file. One that is missing, damaged, or of another cluster or node counts as empty.
+    /// Reads the file. A file that is missing, damaged, or written for another cluster or node is
+    /// treated as empty.
     pub async fn open(run_root: &Path, cluster_id: ClusterId, node_id: NodeId) -> Self {
         let path = run_root.join(FILE);
         let owner = (cluster_id, node_id);
@@ -99,7 +101,7 @@ impl Memory {
         });
         let written = written.await;
         if let (Err(err), false) = (&written, kept.behind) {
-            tracing::warn!(%err, "failed to write `{FILE}`: a restart may disturb traffic");
+            tracing::warn!(%err, "failed to write `{FILE}`: a restart may disrupt traffic");
         }
         kept.behind = written.is_err();
     }

@@ -36,8 +36,8 @@ use worker::Worker;
 pub struct OverlayHandle(Opaque<Worker>);
 
 impl OverlayHandle {
-    /// Starts the overlay, with its key and its `shoal netd`. Nothing else changes until the first
-    /// state arrives.
+    /// Starts the overlay, with its WireGuard key and its `shoal netd`. Changes nothing else until
+    /// the first network state arrives.
     ///
     /// # Errors
     /// Fails if the requested kind of WireGuard is unavailable, or netd does not start.
@@ -98,7 +98,8 @@ impl OverlayHandle {
         self.0.taken_ports()
     }
 
-    /// Yields whenever [`Self::ingress`] may give another result for the same state.
+    /// Returns a stream that yields whenever [`Self::ingress`] may return a different result for
+    /// the same network state.
     pub fn rounds(&self) -> BoxStream<'static, ()> {
         Box::pin(self.0.rounds())
     }
@@ -123,7 +124,7 @@ impl OverlayHandle {
         self.0.apply(state).await
     }
 
-    /// Notes that every node with a live lease has applied `version`.
+    /// Records that every node with a live lease has applied `version`.
     pub async fn confirmed(&self, version: Version) {
         self.0.mesh.confirmed(version).await;
     }
@@ -193,7 +194,8 @@ impl OverlayHandle {
         Box::pin(async move { self.0.metrics().await })
     }
 
-    /// Removes everything from the kernel, and ends `shoal netd`: the node leaves its cluster.
+    /// Removes the overlay's kernel objects and stops `shoal netd`. Called when the node leaves its
+    /// cluster.
     ///
     /// # Errors
     /// Returns the first failure. The remaining objects are still removed.

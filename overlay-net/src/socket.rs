@@ -25,7 +25,7 @@ impl Transport {
         }
     }
 
-    /// Its name in Docker's API.
+    /// Returns the protocol's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -59,8 +59,8 @@ pub(crate) fn bind_shared(
     bind_socket(transport, at, one_family, true)
 }
 
-/// A non-blocking socket that is bound to `at`. With `one_family`, an IPv6 socket takes no IPv4
-/// traffic.
+/// Creates a non-blocking socket that is bound to `at`. With `one_family`, an IPv6 socket does not
+/// accept IPv4 traffic.
 pub(crate) fn bind_socket(
     transport: Transport,
     at: SocketAddr,

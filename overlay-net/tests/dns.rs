@@ -1,5 +1,5 @@
-//! The resolver of containers on the real kernel: sockets, rules and servers in namespaces of their
-//! own; needs root. `dig` and `getent` are the witnesses.
+//! Tests of the containers' DNS resolver on the real kernel, with sockets, rules and servers in
+//! their own namespaces. They need root. The results are checked with `dig` and `getent`.
 
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -21,7 +21,8 @@ fn root_a_container_asks_at_port_53_by_udp_and_tcp() {
         assert_eq!(fixture.dig("app", "web AAAA +short"), "fd00:0:0:1::2");
         assert_eq!(fixture.dig("app", "web A +short +tcp"), "10.0.0.2");
         assert_eq!(fixture.dig("app", "-x 10.0.0.2 +short"), "web.backend.");
-        // More addresses than fit into 512 bytes: the client comes again by TCP and gets them all.
+        // The addresses don't fit into a 512-byte answer, so the client retries over TCP and gets
+        // all of them.
         let all = fixture.dig("app", "tasks.web A +short +noedns");
         assert_eq!(all.lines().count(), Fixture::TASKS);
         let cut = fixture.dig("app", "tasks.web A +noedns +ignore");
@@ -167,7 +168,8 @@ fn root_a_circle_of_servers_ends() {
             ..DnsOptions::default()
         };
         fixture.container("app", options).await;
-        // The container's own server asks the resolver, which asks the container's server.
+        // Set up a forwarding loop: the container's own DNS server forwards to the resolver, which
+        // forwards back to that server.
         let circle = UpstreamServer::asking(
             fixture.netns("app"),
             "127.0.0.5:53".parse().unwrap(),
@@ -262,7 +264,8 @@ fn root_names_outlive_the_daemon_and_come_back_with_a_new_netd() {
         names.update(&first, &outlook).await.unwrap();
         assert_eq!(fixture.dig("box", "web A +short"), "10.0.0.2");
 
-        // The daemon ends; the next one finds netd as it is, and resends its state.
+        // Simulate a daemon restart. netd keeps answering, and the new daemon connects to it and
+        // resends its state.
         drop((names, netd));
         assert_eq!(fixture.dig("box", "web A +short"), "10.0.0.2");
         let netd = fixture.netd().await;
@@ -276,7 +279,8 @@ fn root_names_outlive_the_daemon_and_come_back_with_a_new_netd() {
         assert_eq!(fixture.dig("box", "web A +short"), "10.0.0.2", "by the difference alone");
         assert_eq!(names.counters().await.unwrap().answered, 5);
 
-        // Netd crashes: another one is started, and the next update sends it everything.
+        // Simulate a crash of netd. A new netd is started, and the next update sends it the full
+        // state.
         let mut generation = netd.generation();
         generation.mark_unchanged();
         fixture.kill_netd();
@@ -284,7 +288,7 @@ fn root_names_outlive_the_daemon_and_come_back_with_a_new_netd() {
         names.update(&second, &outlook).await.unwrap();
         assert_eq!(fixture.dig("box", "web A +short"), "10.0.0.77");
 
-        // A container that ran when the daemon ended, and runs no more, loses its resolver.
+        // A container that exited while the daemon was down loses its resolver.
         names.reconcile(Vec::new()).await.unwrap();
         fixture.until("the sockets are closed", || fixture.listening("box") == 0);
         netd.stop().await.unwrap();

@@ -104,8 +104,8 @@ fn loopback_up() {
     assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success());
 }
 
-/// Serves one byte string to each of `count` clients from within a namespace; answers the clients'
-/// addresses.
+/// Sends one byte string to each of `count` clients, from a server in the namespace. The thread
+/// returns the clients' addresses.
 fn serve(
     netns: &Path,
     address: SocketAddr,
@@ -181,7 +181,8 @@ fn root_datagrams_from_one_port_follow_a_published_port_to_its_next_container() 
             );
             listed(&line);
         };
-        // Traffic sent before the port was published went to the host itself.
+        // Start a flow before the port is published, so that it goes to the host itself. Publishing
+        // the port must delete its conntrack entry.
         begin("4000", "172.31.7.1");
         fixture.publish(Transport::Udp, web).await;
         assert!(!listed("conntrack -L").contains("sport=4000"));
@@ -198,7 +199,7 @@ fn root_containers_cannot_reach_the_hosts_loopback() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 9000)).unwrap();
         listener.set_nonblocking(true).unwrap();
         let netns = fixture.netns("evil");
-        // A route to 127/8 through the gateway is what an attacker in the container would add.
+        // Route 127.0.0.1 through the gateway, as an attacker in the container would.
         let commands = [
             "ip link set lo down",
             "ip addr flush dev lo",
@@ -263,7 +264,8 @@ fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
                 .success()
         );
 
-        // A second daemon life on the same kernel: keeps the bridge, drops the container's link.
+        // Simulate a daemon restart on the same kernel. Reconciling must keep the bridge, and
+        // remove the container's link.
         let again = LocalNet::open(InstanceTag::derive("test")).unwrap();
         let reconcile =
             async || again.reconcile(vec![fixture.bridge.clone()], [].into(), &[].into()).await;
@@ -328,7 +330,8 @@ fn root_a_closed_instance_spares_the_namespaces_of_its_successor() {
         let earlier = LocalNet::open(InstanceTag::derive("test")).unwrap();
         earlier.create_netns(&path).await.unwrap();
         earlier.close().await.unwrap();
-        // The container ends while its engine shuts down, and the next engine starts it again.
+        // The container exits while the old engine shuts down, and the next engine starts it again.
+        // The old engine must not remove the new namespace.
         earlier.retire_netns(&path);
         fixture.net.create_netns(&path).await.unwrap();
         earlier.delete_retired().await.unwrap();

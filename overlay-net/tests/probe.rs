@@ -1,4 +1,5 @@
-//! Probes between real sockets: this namespace is a node, another one holds its peers; needs root.
+//! Tests of probes between real sockets. The test's namespace is one node, and a second namespace
+//! contains its peers. They need root.
 
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -40,7 +41,7 @@ struct Fixture {
     responders: BTreeMap<u8, Responder>,
 }
 
-/// Runs `body` in namespaces of its own, with peers 2 to 4 that are there, but not connected yet.
+/// Runs `body` in new namespaces, with peers 2 to 4, which exist but are not connected yet.
 fn with_peers<F: Future<Output = ()>>(body: impl FnOnce(Fixture) -> F + Send + 'static) {
     std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("needs root");
@@ -79,7 +80,8 @@ impl Fixture {
         self.dir.path().join("peers")
     }
 
-    /// Starts the responder of a peer, in the peers' namespace. Its address need not be there.
+    /// Starts the responder of a peer, in the peers' namespace. The peer's address need not be
+    /// assigned yet.
     fn answer(&mut self, peer: u8) {
         let netns = self.netns();
         let runtime = tokio::runtime::Handle::current();
@@ -91,7 +93,8 @@ impl Fixture {
         self.responders.insert(peer, started.join().unwrap());
     }
 
-    /// Makes the device with its addresses on both sides; an old one is replaced.
+    /// Creates the veth pair to the peers, with addresses on both ends. An existing pair is
+    /// replaced.
     fn connect(&self) {
         run(&format!("ip link del {DEVICE} 2>/dev/null; true"));
         run(&format!("ip link add {DEVICE} type veth peer name far"));
@@ -127,7 +130,7 @@ impl Fixture {
         self.until("everybody answers", all).await;
     }
 
-    /// Waits until exactly these peers are suspected; how long that took.
+    /// Waits until exactly these peers are suspected, and returns how long that took.
     async fn suspected(&self, expected: &[u8]) -> Duration {
         let expected: BTreeSet<_> = expected.iter().map(|peer| node(*peer)).collect();
         let mut suspects = self.prober.suspects();

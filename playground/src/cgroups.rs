@@ -1,4 +1,4 @@
-//! Thawing and removing what a killed host left in the cgroup hierarchies.
+//! Thaws and removes the cgroups that a killed host has left behind.
 
 use crate::error::PlaygroundError;
 use std::io;

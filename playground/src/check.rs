@@ -2,7 +2,7 @@
 
 use nix::sched::{CloneFlags, unshare};
 
-/// Something that is missing, and what to do about it.
+/// A requirement that this machine does not meet, with a suggested fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}; {way_out}")]
 pub struct MissingFeature {

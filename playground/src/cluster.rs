@@ -11,14 +11,14 @@ use std::path::PathBuf;
 /// The shape of a cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
-    /// Where everything goes.
+    /// The directory for all of the playground's files.
     pub dir: PathBuf,
     /// The `shoal` program.
     pub exe: PathBuf,
-    /// Number of managers, from 1.
+    /// The number of managers, at least 1.
     pub managers: u8,
     pub workers: u8,
-    /// Whether the cluster ends with the process that made it.
+    /// Whether the cluster is shut down when the process that created it exits.
     pub tethered: bool,
     /// Extra arguments for every daemon.
     pub daemon: DaemonOptions,
@@ -27,13 +27,13 @@ pub struct ClusterOptions {
 /// Hosts joined to one cluster.
 pub struct Cluster {
     pub state: State,
-    /// Connects the hosts.
+    /// The virtual switch that connects the hosts.
     pub switch: Switch,
     options: ClusterOptions,
 }
 
 impl Cluster {
-    /// Makes hosts and starts a daemon on each; none has joined anything yet.
+    /// Creates the hosts and starts a daemon on each. No daemon has joined a cluster yet.
     ///
     /// # Errors
     /// Returns the first failure, after removing everything that was already created.
@@ -68,7 +68,7 @@ impl Cluster {
         self.state.save()
     }
 
-    /// Makes one more host and switches it on; it has no daemon yet.
+    /// Creates one more host and powers it on, without starting its daemon.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -86,7 +86,7 @@ impl Cluster {
         self.state.save()
     }
 
-    /// Makes the first host the first manager and lets the others join.
+    /// Initialises the cluster with the first host as its manager, and joins the other hosts to it.
     ///
     /// # Errors
     /// Returns the error of the first command that fails.
@@ -155,7 +155,7 @@ impl Cluster {
         self.reboot(name).await
     }
 
-    /// [`Self::give_disk`] for each host.
+    /// Calls [`Self::give_disk`] for each host.
     ///
     /// # Errors
     /// The first failure.
@@ -192,7 +192,7 @@ impl Cluster {
         self.state.host_mut(name)
     }
 
-    /// Ends everything and removes every trace.
+    /// Stops all hosts, and removes everything that the playground has created.
     ///
     /// # Errors
     /// Returns the first failure. Everything else is still removed.

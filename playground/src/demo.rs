@@ -276,7 +276,7 @@ async fn kill_worker(cluster: &mut Cluster) -> Result<((), String), PlaygroundEr
     Ok(((), format!("{lost} moved to other hosts in {seconds:.2} s, the rest untouched")))
 }
 
-/// The leader, as a manager sees it.
+/// Returns the current leader, as reported by the manager `on`.
 async fn leader(cluster: &Cluster, on: &str) -> Result<Option<String>, PlaygroundError> {
     let args = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
     let shown = cluster.host(on)?.shoal(args).await?;
@@ -336,7 +336,8 @@ async fn write_one(cluster: &Cluster, on: &str, name: &str) -> Result<(), Playgr
         match cluster.host(on)?.shoal(args).await {
             Ok(_) => Ok(Ok(())),
             Err(error @ PlaygroundError::Command { .. }) => {
-                // An earlier try may have been applied although its answer was lost.
+                // Check whether the service exists, because an earlier attempt may have succeeded
+                // although its response was lost.
                 let found = cluster.host(on)?.shoal(["svc", "inspect", name]).await;
                 Ok(found.map(drop).map_err(|_| error.to_string()))
             }

@@ -27,8 +27,8 @@ const WITHOUT_FLUSH: u32 = 2;
 pub(crate) fn cut_power(init_pid: i32, data: &Path) -> io::Result<()> {
     let root = PathBuf::from(format!("/proc/{init_pid}/root"));
     let disk = File::open(root.join(data.strip_prefix("/").unwrap_or(data)))?;
-    // Without its mount the directory is on this machine's own file system, which must never be
-    // shut down.
+    // Check that the host's disk is really mounted here. Otherwise the directory is on this
+    // machine's own file system, which must never be shut down.
     let device = disk.metadata()?.dev();
     if major(device) != LOOP_MAJOR || device == fs::metadata(data)?.dev() {
         return Err(io::Error::other("its data root is not on its own disk"));

@@ -89,7 +89,8 @@ fn run_init(args: &HostInitArgs, mut ready: impl Write) -> ! {
     if prepared.is_err() || sent.is_err() || silence().is_err() {
         std::process::exit(1);
     }
-    // When process 1 ends, the kernel kills all others of its namespace.
+    // Exiting powers the host off: when process 1 exits, the kernel kills all other processes in
+    // its PID namespace.
     match reap_until_told_to_end(args.tethered) {
         Ok(()) => std::process::exit(0),
         Err(_) => std::process::exit(1),

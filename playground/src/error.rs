@@ -6,14 +6,14 @@ use std::path::PathBuf;
 /// Why something on the playground failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PlaygroundError {
-    /// The network between the hosts.
+    /// An operation on the network between the hosts failed.
     #[error("failed to {action}")]
     Network {
         action: String,
         #[source]
         err: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A file of the playground.
+    /// An operation on one of the playground's files failed.
     #[error("failed to {action} `{path}`")]
     File {
         action: &'static str,
@@ -50,7 +50,7 @@ pub enum PlaygroundError {
     /// No such host.
     #[error("host `{name}` not found; available hosts: {known}")]
     NoHost { name: String, known: String },
-    /// There is no playground, or there is one already.
+    /// The playground does not exist, or already exists.
     #[error("{0}")]
     State(String),
 }

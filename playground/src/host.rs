@@ -45,7 +45,7 @@ pub struct Host {
     pub exe: PathBuf,
     /// The path at which the host's network namespace is pinned.
     pub netns: PathBuf,
-    /// Parent of its containers' cgroups, below each hierarchy's root.
+    /// The parent cgroup of the host's containers, relative to the root of each hierarchy.
     pub cgroup_parent: String,
     /// The pid of the host's init process, while the host is up.
     pub init_pid: Option<i32>,
@@ -55,7 +55,7 @@ pub struct Host {
     /// [`crate::Cluster::give_disk`].
     #[serde(default)]
     pub has_disk: bool,
-    /// See [`crate::Cluster::resize`].
+    /// The host's resource limits. See [`crate::Cluster::resize`].
     #[serde(default)]
     pub size: HostSize,
     /// A pipe to the init process, which exits when the pipe is closed.
@@ -107,8 +107,8 @@ impl Host {
         move |err| PlaygroundError::Process { action, host, err }
     }
 
-    /// Switches the host on: its init runs, no daemon yet. A tethered host ends with the process
-    /// that started it.
+    /// Powers the host on, which starts its init process but not its daemon. A tethered host exits
+    /// with the process that started it.
     ///
     /// # Errors
     /// Fails if the host's namespaces can't be created.
@@ -180,7 +180,8 @@ impl Host {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Whether a process exists and is in this host: the pid may have been reused.
+    /// Whether the process `pid` exists and belongs to this host. The second check is needed
+    /// because the pid may have been reused.
     fn has(&self, pid: Option<i32>) -> bool {
         let namespace = |path: &Path| {
             let meta = std::fs::metadata(path).ok()?;
@@ -204,7 +205,8 @@ impl Host {
         self.start_daemon(daemon).await
     }
 
-    /// Cuts the power: [`Self::strike`], and waits until everything in the host is gone.
+    /// Simulates a power cut. Calls [`Self::strike`], and waits until all of the host's processes
+    /// have exited.
     ///
     /// # Errors
     /// Fails if the host is not gone within ten seconds.
@@ -219,8 +221,8 @@ impl Host {
         };
         self.tether = None;
         self.daemon_pid = None;
-        // The daemon may have frozen another container after the signal was sent, but before it
-        // died.
+        // Keep thawing cgroups during the wait, because the daemon may have frozen another
+        // container between the signal and its death.
         self.gone(pid, || cgroups::thaw_tree(&self.cgroup_parent)).await?;
         self.forget_addresses().await?;
         if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
@@ -229,7 +231,7 @@ impl Host {
     /// Removes the host's floating IPs. Its network namespace outlives the host, and must not keep
     /// responding on them.
     async fn forget_addresses(&self) -> Result<(), PlaygroundError> {
-        // A playground that is half removed has no namespaces any more.
+        // There is nothing to do if the namespace is gone, as in a partly removed playground.
         let Ok(netlink) = netns::connect_in(self.netns.clone()).await else { return Ok(()) };
         forget_floating_addresses(&netlink).await.map_err(|err| PlaygroundError::Network {
             action: format!("remove the floating IPs of host `{}`", self.name),
@@ -274,7 +276,7 @@ impl Host {
         self.end_daemon(Signal::SIGKILL).await
     }
 
-    /// SIGTERM to its daemon only.
+    /// Sends SIGTERM to the daemon only, and waits for it to exit.
     ///
     /// # Errors
     /// Fails if the daemon does not exit within five seconds.
@@ -328,8 +330,8 @@ impl Host {
                 .rsplit(')')
                 .next()
                 .is_some_and(|rest| rest.trim_start().starts_with(['Z', 'X']));
-            // A zombie's sockets still take connections while its other threads are ending, so
-            // those must be gone too.
+            // Also wait for the process's other threads, because a zombie's sockets still accept
+            // connections until those have exited.
             let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
             is_dead && threads.map_or(0, Iterator::count) <= 1
         };
@@ -372,7 +374,7 @@ impl Host {
         self.run_tool(&format!("{:?}", command.as_std()), &mut command).await
     }
 
-    /// The `shoal` client of this host's daemon, with `args`.
+    /// Returns the command that runs the `shoal` client with `args` against this host's daemon.
     pub fn client<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Command {
         let mut command = Command::new(&self.exe);
         command.arg("--host").arg(format!("unix://{}", self.socket().display())).args(args);
@@ -438,7 +440,8 @@ impl Host {
         argv.extend(options.args.iter().map(Into::into));
         let mut command = self.enter(true, argv);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::from(log));
-        // The process id goes to the pipe; the daemon itself logs to standard error.
+        // The command prints the daemon's pid to standard output, and the daemon itself logs to
+        // standard error.
         let mut child = command.spawn().map_err(self.failed("start the daemon"))?;
         let pid = read_line(&mut child).await.map_err(self.failed("start the daemon"))?;
         child.wait().await.map_err(self.failed("start the daemon"))?;
@@ -501,7 +504,8 @@ pub(crate) async fn wait_until<T, Seen: ToString>(
     wait_until_async(what, at_most, async || Ok(condition())).await
 }
 
-/// A daemon's socket accepts connections before the daemon is ready, so only an answer counts.
+/// Sends `GET /_ping` to the daemon and waits for a response. Connecting is not enough, because the
+/// socket accepts connections before the daemon is ready.
 fn ping(socket: &std::path::Path) -> std::io::Result<()> {
     use std::io::{Read as _, Write as _};
     let mut stream = std::os::unix::net::UnixStream::connect(socket)?;

@@ -5,10 +5,11 @@ use crate::{Cluster, ClusterOptions};
 use std::fs::File;
 use std::path::Path;
 
-/// Name of the image: a web server at port 8080 that says which container it is.
+/// The name of the demo's image, which runs a web server on port 8080 that responds with the
+/// identity of its container.
 pub const DEMO_IMAGE: &str = "shoal-demo";
 
-/// Makes the image and imports it on every host.
+/// Builds the image and imports it on every host.
 ///
 /// # Errors
 /// Fails if the image can't be written, or a host's daemon rejects it.

@@ -16,7 +16,7 @@ pub(crate) const STEP_MAX: Duration = Duration::from_secs(60);
 const REPLICAS: usize = 3;
 /// The published port.
 const PORT: u16 = 8080;
-/// Requests to each host.
+/// The number of requests that are sent to each host.
 const REQUESTS: usize = 12;
 /// Name of the network.
 const NETWORK: &str = "backend";
@@ -24,7 +24,8 @@ const NETWORK: &str = "backend";
 const CLIENT: &str = "worker2";
 /// Name of the service.
 const SERVICE: &str = "shop";
-/// The host name of its route. The cluster signs the certificate of such a private name itself.
+/// The host name of the service's route. The cluster itself signs the certificate for a private
+/// name like this one.
 const SITE: &str = "shop.localhost";
 
 /// One answer of the demo's web server.
@@ -52,8 +53,8 @@ pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), Playgroun
             &port,
             "--replicas",
             &replicas,
-            // The client host runs no task. If it reached its own task through another host, the
-            // task would see that other host's address.
+            // Keep tasks off the client host. If that host reached its own task through another
+            // host, the task would see the other host's address instead of the client's.
             "--constraint",
             &format!("node.hostname!={CLIENT}"),
             DEMO_IMAGE,
@@ -101,7 +102,7 @@ pub(crate) async fn ask_every_host(cluster: &Cluster) -> Result<((), String), Pl
 async fn ask(client: &Host, address: Ipv4Addr) -> Result<Vec<Answer>, PlaygroundError> {
     let url = format!("{address}:{PORT}");
     let mut containers = BTreeSet::new();
-    let what = format!("every replica answers through {url}");
+    let what = format!("a response from every replica through {url}");
     wait_until_async(&what, STEP_MAX, async || {
         match fetch(client, &url, 1).await {
             Ok(answers) => containers.extend(answers.into_iter().map(|answer| answer.container)),
@@ -185,7 +186,7 @@ pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundE
     let managers: Vec<_> = hosts.filter(|host| host.name.starts_with("manager")).collect();
     for manager in &managers {
         let address = format!("{}:443", manager.address);
-        let what = format!("every replica answers https://{SITE} through {address}");
+        let what = format!("a response from every replica for https://{SITE} through {address}");
         wait_until_async(&what, STEP_MAX, async || {
             let shown = client.run(fetch.into_iter().chain([address.as_str()])).await;
             Ok(shown.map_err(|error| error.to_string()).and_then(|shown| {

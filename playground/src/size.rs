@@ -9,15 +9,16 @@ use std::{fs, io};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// The group of a small host's own processes, beside those of its containers.
+/// The name of the cgroup for a resource-limited host's own processes. It is a sibling of its
+/// containers' cgroups.
 const OWN_GROUP: &str = "playground-host";
 
 /// A host's resource limits. A resource that is `None` is shared with this machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostSize {
-    /// A host with this limit has no swap.
+    /// The memory limit in bytes. A host with this limit has no swap.
     pub memory_bytes: Option<u64>,
-    /// Processes and threads.
+    /// The maximum number of processes and threads.
     pub pids: Option<u64>,
     /// The size of the disk that holds its data root.
     pub disk_bytes: Option<u64>,

@@ -1,4 +1,4 @@
-//! The parts of a playground, recorded on disk, so that a later command finds it.
+//! The state of a playground, which is saved on disk so that later commands can find its hosts.
 
 use crate::error::PlaygroundError;
 use crate::host::{Host, wait_until};
@@ -25,7 +25,7 @@ pub fn cgroup_root(dir: &Path) -> String {
     format!("/shoal-playground-{}", tag.as_str())
 }
 
-/// SIGKILL for every process in a pinned network namespace, until there is none.
+/// Sends SIGKILL to every process in the pinned network namespaces, until none is left.
 async fn kill_inhabitants(pins: &Path, cgroup_root: &str) -> Result<(), PlaygroundError> {
     let namespaces: Vec<_> = match std::fs::read_dir(pins) {
         Ok(entries) => entries.flatten().filter_map(|pin| namespace(&pin.path())).collect(),
@@ -74,7 +74,7 @@ fn inhabitants(namespaces: &[(u64, u64)]) -> Vec<i32> {
 pub struct State {
     /// Format of this file.
     pub version: u32,
-    /// Where everything is.
+    /// The directory for all of the playground's files.
     pub dir: PathBuf,
     /// The hosts, in order.
     pub hosts: Vec<Host>,
@@ -96,7 +96,8 @@ impl State {
             )));
         }
         if std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) {
-            // The whole directory is removed in the end, so it must not hold anybody's files.
+            // Refuse a directory that has files in it, because the whole directory is deleted when
+            // the playground is removed.
             return Err(PlaygroundError::State(format!(
                 "`{}` is not empty: choose another directory with `--dir`",
                 dir.display()
@@ -131,7 +132,8 @@ impl State {
         })
     }
 
-    /// Finds the playground in `dir` to change it: other writers wait until the guard is dropped.
+    /// Loads the playground in `dir` for modification. Other writers wait until the returned guard
+    /// is dropped.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -179,7 +181,7 @@ impl State {
         PlaygroundError::NoHost { name: name.to_owned(), known: known.join(", ") }
     }
 
-    /// Ends the hosts and removes every trace of the playground.
+    /// Stops the hosts, and removes everything that the playground has created.
     ///
     /// # Errors
     /// Returns the first failure. Everything else is still removed.

@@ -12,10 +12,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-/// Network of the playground: `10.99.0.0/24`, reachable from nowhere else.
+/// The prefix length of the playground's network, `10.99.0.0/24`, which is not reachable from
+/// outside.
 pub(crate) const PREFIX_LEN: u8 = 24;
 
-/// The address of the host with this number, from 1.
+/// Returns the address of the host with this number. Numbers start at 1.
 pub(crate) fn host_address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 99, 0, number)
 }
@@ -27,7 +28,7 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Makes the switch; its namespaces are pinned below `dir`.
+    /// Creates the switch. Its namespaces are pinned below `dir`.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -41,7 +42,7 @@ impl Switch {
         Ok(switch)
     }
 
-    /// Opens the switch that was made before.
+    /// Opens an existing switch.
     ///
     /// # Errors
     /// Fails if the switch does not exist.
@@ -57,7 +58,7 @@ impl Switch {
         self.dir.join("netns").join(host)
     }
 
-    /// Makes a host's network namespace and plugs it in.
+    /// Creates a host's network namespace, and connects it to the switch.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -99,7 +100,9 @@ impl Switch {
         let link = LinkUnspec::new_with_index(port);
         let link = if connected { link.up() } else { link.down() };
         let set = self.netlink.link().set(link.build()).execute().await;
-        set.map_err(|err| network(&format!("switch the cable of host `{host}`"), err))?;
+        set.map_err(|err| {
+            network(&format!("connect or disconnect the network link of host `{host}`"), err)
+        })?;
         self.settle(host).await
     }
 
@@ -133,7 +136,8 @@ impl Switch {
     }
 }
 
-/// The host's port on the switch; link names have at most 15 characters.
+/// Returns the name of the host's port on the switch, truncated to the 15 characters that a link
+/// name may have.
 fn port_name(host: &str) -> String {
     format!("p-{host}").chars().take(15).collect()
 }

@@ -1,8 +1,9 @@
 //! Placements per second by cluster size: `cargo bench -p shoal-scheduler`.
 //!
-//! Tasks arrive a thousand at a time, as the scheduler's loop takes whatever waits, until the
-//! cluster holds as many as the shape says. The last column is the rate of the last tenth over that
-//! of the first tenth: placement must not slow down as the cluster fills.
+//! Tasks arrive in batches of a thousand, because the scheduler's loop also processes all pending
+//! tasks at once. This continues until the cluster has the target number of tasks. The last column
+//! divides the rate during the last tenth of the tasks by the rate during the first tenth:
+//! placement must not slow down as the cluster fills.
 
 use shoal_model::spec::{Placement, TaskSpec};
 use shoal_model::{
@@ -84,7 +85,8 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
         .collect()
 }
 
-/// Placements per second, and the rate of the last tenth over that of the first.
+/// Returns the placements per second, and the rate during the last tenth of the tasks divided by
+/// the rate during the first tenth.
 fn measure(nodes: usize, tasks: usize, per_service: usize, constrained: bool) -> (f64, f64) {
     let mut cluster = Cluster::new();
     for number in 0..nodes {

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// [`FAILURE_WINDOW`].
 pub const FAILURES_MAX: usize = 5;
 
-/// How long a failure counts.
+/// How long a task's failure is counted against its node.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(300);
 
 /// The resources that a task takes from its node.
@@ -42,7 +42,7 @@ struct TaskEntry {
 #[derive(Debug, Clone, Default)]
 struct ServiceEntry {
     tasks: TaskMap<TaskEntry>,
-    /// Tasks that should run, per node.
+    /// The number of the service's tasks that should run, by node index.
     wanted: BTreeMap<u32, u32>,
 }
 
@@ -81,13 +81,13 @@ impl Cluster {
         Self::default()
     }
 
-    /// A node appeared or changed.
+    /// Records that a node was added or changed.
     pub fn upsert_node(&mut self, node: &Node) {
         let index = self.node_index(node.id);
         self.set_node(index, Some(node));
     }
 
-    /// A node was removed from the cluster.
+    /// Records that a node was removed from the cluster.
     pub fn remove_node(&mut self, id: NodeId) {
         let Some(&index) = self.index.get(&id) else {
             return;
@@ -97,7 +97,7 @@ impl Cluster {
         self.release_if_unused(index);
     }
 
-    /// A task appeared or changed.
+    /// Records that a task was added or changed.
     pub fn upsert_task(&mut self, task: &Task) {
         if matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
             && task.one_off.is_none()
@@ -105,7 +105,8 @@ impl Cluster {
         {
             self.record_failure(task.service_id, node_id, task.status.at);
         }
-        // A task that was stopped in a crash loop must not get the same node again.
+        // If the task was stopped in a crash loop, count each crash as a failure on its node, so
+        // that the replacement avoids that node.
         if let Some(node_id) = task.node_id.filter(|_| task.desired == TaskState::Shutdown)
             && task.status.only_crashes()
         {
@@ -190,7 +191,7 @@ impl Cluster {
         self.release_if_unused(entry.node);
     }
 
-    /// A volume appeared or changed.
+    /// Records that a volume was added or changed.
     pub fn upsert_volume(&mut self, volume: &Volume) {
         self.volumes.upsert(volume.clone());
     }
@@ -219,7 +220,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the task has a node in this view.
+    /// Whether the task is already placed on a node in this view.
     pub(crate) fn is_placed(&self, request: &TaskRequest) -> bool {
         self.services
             .get(&request.service_id)
@@ -248,12 +249,12 @@ impl Cluster {
             .filter(|(_, node)| node.node().is_some())
     }
 
-    /// How many nodes take tasks.
+    /// Returns the number of nodes that accept tasks.
     pub fn ready_nodes(&self) -> usize {
         self.ready
     }
 
-    /// The tasks of a service that should run, per node.
+    /// Returns the number of the service's tasks that should run, by node index.
     pub(crate) fn service_use(&self, service_id: ServiceId) -> &BTreeMap<u32, u32> {
         static NOTHING: BTreeMap<u32, u32> = BTreeMap::new();
         self.services.get(&service_id).map_or(&NOTHING, |service| &service.wanted)
@@ -469,8 +470,9 @@ impl Cluster {
     }
 }
 
-/// The store chooses a task's named `units` only when it commits the plan. Until then, a task that
-/// requests a specific unit and a task that accepts any unit are not placed on the same node.
+/// Returns the generic resources that a task reserves. The store chooses a task's named `units`
+/// only when it commits the plan. Until then, a task that requests a specific unit and a task that
+/// accepts any unit are not placed on the same node.
 fn generic_of(spec: &TaskSpec, units: Option<&[(String, String)]>) -> Box<[(String, u64)]> {
     let mut needs = generic_needs(&spec.generic_resources);
     needs.extend(units.into_iter().flatten().map(|(kind, name)| (format!("{kind}={name}"), 1)));

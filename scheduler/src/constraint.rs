@@ -15,13 +15,13 @@ use std::str::FromStr;
 const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, \
                     node.labels.NAME, engine.labels.NAME";
 
-/// Why a text is not a constraint.
+/// An error from parsing a placement constraint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
-    /// Neither `==` nor `!=`.
+    /// The text contains neither `==` nor `!=`.
     #[error("constraint `{0}` has no operator: expected `KEY == VALUE` or `KEY != VALUE`")]
     NoOperator(String),
-    /// A key that no node has.
+    /// The key is not a known node property.
     #[error("constraint `{text}`: unknown key `{key}`; valid keys are {KEYS}")]
     UnknownKey { text: String, key: String },
     /// The value is missing, or has a character that is not allowed.
@@ -30,14 +30,15 @@ pub enum ConstraintError {
          *()?+[]\\^$|`"
     )]
     Value { text: String, value: String },
-    /// `node.ip` with something else than an address.
+    /// The value for `node.ip` is neither an address nor a network.
     #[error(
         "constraint `{text}`: `{value}` is neither an address nor a network such as 10.0.0.0/8"
     )]
     Address { text: String, value: String },
 }
 
-/// A property of a node, the left side of a constraint or the descriptor of a spread.
+/// A property of a node, used as the left side of a constraint or as the descriptor of a spread
+/// preference.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     /// `node.id`.
@@ -59,7 +60,7 @@ pub enum Key {
 }
 
 impl Key {
-    /// Reads a key; `None` if there is none of that name.
+    /// Parses a key. Returns `None` if the name is unknown.
     pub fn parse(text: &str) -> Option<Self> {
         const NODE_LABELS: &str = "node.labels.";
         const ENGINE_LABELS: &str = "engine.labels.";
@@ -152,7 +153,7 @@ pub struct Constraint {
 }
 
 impl Constraint {
-    /// Whether it holds for `node`.
+    /// Whether `node` satisfies the constraint.
     pub fn matches(&self, node: &Node) -> bool {
         let found = self.key.value(node);
         let equal = match self.key {
@@ -201,7 +202,7 @@ impl FromStr for Constraint {
     }
 }
 
-/// Reads all constraints of a service.
+/// Parses all constraints of a service.
 ///
 /// # Errors
 /// Returns an error for the first text that is not a valid constraint.
@@ -233,7 +234,7 @@ fn eq_fold(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b) || a.to_lowercase() == b.to_lowercase()
 }
 
-/// An address with the length of its prefix.
+/// Parses an address or a network into an address and a prefix length.
 fn parse_network(text: &str) -> Option<(IpAddr, u8)> {
     let (addr, prefix) = match text.split_once('/') {
         Some((addr, prefix)) => (addr.parse::<IpAddr>().ok()?, Some(prefix.parse::<u8>().ok()?)),

@@ -1,5 +1,5 @@
-//! Which nodes satisfy the platform and the constraints of a spec: one bit per node, computed once
-//! per kind of spec.
+//! Caches which nodes satisfy the platform and the constraints of a task spec, as one bit per node.
+//! Specs with the same requirements are of one kind, and share a bit set.
 
 use crate::constraint::{self, Constraint};
 use crate::platform::platform_matches;
@@ -105,7 +105,7 @@ pub(crate) struct EligibilityCache {
 }
 
 impl EligibilityCache {
-    /// A node appeared, changed or went.
+    /// Updates the cached bit sets after a node was added, changed or removed.
     pub(crate) fn node_changed(&mut self, index: u32, node: Option<&Node>) {
         for entry in self.kinds.values_mut() {
             let admitted = node.is_some_and(|node| entry.admits(node));

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The input for deciding whether a task of a service should move.
 #[derive(Debug, Clone, Copy)]
 pub struct Levelling<'a> {
-    /// Any task of the service, as if it had no node.
+    /// A placement request for any one of the service's tasks, as if that task had no node yet.
     pub request: &'a TaskRequest,
     /// The nodes that have a task which may move.
     pub sources: &'a BTreeSet<NodeId>,
@@ -51,8 +51,9 @@ pub struct Relief {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     breaks_rule: bool,
-    /// The service's tasks in the node's branch of each spread, its missed preferences, and its
-    /// tasks on the node.
+    /// The values to compare, in order: the number of the service's tasks in the node's branch of
+    /// each spread preference, the affinity preferences that the node violates, and the number of
+    /// the service's tasks on the node.
     spread: Vec<u32>,
     tasks: u32,
 }
@@ -109,7 +110,8 @@ pub fn best_move(
     })
 }
 
-/// For each relation of the request, how many of its service's tasks do not meet it where they are.
+/// Returns, for each affinity of the request, the number of the service's tasks that violate it on
+/// their current nodes.
 pub fn unmet(cluster: &Cluster, request: &TaskRequest) -> Vec<u32> {
     let filter = AffinityFilter::new(cluster, request);
     let mut counts = vec![0; request.relations.len()];
@@ -169,8 +171,9 @@ impl<'a> Scale<'a> {
         })
     }
 
-    /// Nodes with the same labels keep their relative order whichever node a task leaves, so only
-    /// the best of them can be a target. This avoids comparing every source with every node.
+    /// Returns the best candidate from each set of nodes with the same labels. Such nodes keep
+    /// their relative order whichever node a task leaves, so only the best of them can be a target.
+    /// This avoids comparing every source with every node.
     fn best_of_each_kind<'n>(
         &self,
         candidates: impl Iterator<Item = Candidate<'n>>,

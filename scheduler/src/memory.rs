@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 /// The memory that one placement pass can allocate to tasks, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBudget {
-    /// A node that is not listed counts as having enough memory for everything.
+    /// The spare memory of each node. A node that is not listed counts as having enough memory for
+    /// everything.
     spare: BTreeMap<NodeId, i64>,
     needs: BTreeMap<ServiceId, i64>,
     /// The memory charged for each placement, so that it can be refunded if the placement is
@@ -16,7 +17,7 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of what each node can spare, which may be negative.
+    /// Creates a budget from each node's spare memory, which may be negative.
     pub fn new(spare: BTreeMap<NodeId, i64>) -> Self {
         Self { spare, ..Self::default() }
     }
@@ -26,12 +27,12 @@ impl MemoryBudget {
         self.needs.insert(service_id, bytes);
     }
 
-    /// Adds to what the node can spare.
+    /// Increases the node's spare memory by `bytes`.
     pub fn credit(&mut self, node_id: NodeId, bytes: i64) {
         self.spare.entry(node_id).and_modify(|spare| *spare = spare.saturating_add(bytes));
     }
 
-    /// Whether the node has been given more than it can spare.
+    /// Whether the tasks placed on the node need more than its spare memory.
     pub fn is_overdrawn(&self, node_id: NodeId) -> bool {
         self.spare.get(&node_id).is_some_and(|spare| *spare < 0)
     }

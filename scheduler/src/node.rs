@@ -17,7 +17,7 @@ pub(crate) struct NodeEntry {
     /// scans of all nodes fast.
     takes_tasks: bool,
     disk_shortage: Option<DiskShortage>,
-    /// The machine's capacity; zero before its first session.
+    /// The machine's capacity, or zero if the node has never connected.
     capacity: Resources,
     /// Sum of the reservations of its tasks.
     pub(crate) reserved: Resources,
@@ -27,7 +27,7 @@ pub(crate) struct NodeEntry {
     pub(crate) tasks: u32,
     /// How many of those tasks should keep running.
     pub(crate) wanted_tasks: u32,
-    /// Host ports with their owners.
+    /// The host ports in use, each with the tasks that occupy it.
     pub(crate) ports: BTreeMap<(Protocol, u16), Vec<PortHolder>>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct PortHolder {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Candidate<'a> {
     pub(crate) node: &'a NodeEntry,
-    /// Tasks of the service that should run there.
+    /// The number of the service's tasks that should run on the node.
     pub(crate) service_tasks: u32,
 }
 
@@ -103,7 +103,7 @@ impl NodeEntry {
         self.capacity
     }
 
-    /// The unreserved resources; negative when the machine shrank.
+    /// Returns the unreserved resources. They can be negative if the machine's capacity has shrunk.
     pub(crate) fn free(&self) -> Resources {
         let capacity = self.capacity();
         Resources {
@@ -123,7 +123,7 @@ impl NodeEntry {
         node.map_or(0, |node| node.generic_count(kind)).saturating_sub(reserved)
     }
 
-    /// Nothing refers to this entry any more.
+    /// Whether the entry has neither a node nor any tasks.
     pub(crate) fn is_unused(&self) -> bool {
         self.node.is_none() && self.tasks == 0
     }

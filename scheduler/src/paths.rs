@@ -12,12 +12,12 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub struct PathLimit<'a> {
     pub bind: HostBind<'a>,
-    /// The nodes that have its data. Empty: no node has any yet.
+    /// The nodes that have the path's data. Empty if no node has any data yet.
     pub homes: BTreeSet<NodeId>,
     record: Option<Arc<HostPath>>,
 }
 
-/// Why a bind keeps a task from a node.
+/// The reason why a bind mount prevents a task from running on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathObstacle {
     Missing,
@@ -28,7 +28,8 @@ pub enum PathObstacle {
 }
 
 impl<'a> PathLimit<'a> {
-    /// The limits for one slot of a service. `node` finds a node, unless it was removed.
+    /// Returns the bind mount constraints for one slot of a service. `node` looks up a node by id,
+    /// and returns `None` if it was removed.
     pub fn all<'n>(
         records: &[Arc<HostPath>],
         spec: &'a TaskSpec,
@@ -49,7 +50,7 @@ impl<'a> PathLimit<'a> {
         spec.host_binds().map(limit).collect()
     }
 
-    /// What keeps the task from this node.
+    /// Returns the reason why the task can't run on this node, if there is one.
     pub fn obstacle(&self, node_id: NodeId) -> Option<PathObstacle> {
         if !self.homes.is_empty() && !self.homes.contains(&node_id) {
             return Some(PathObstacle::DataElsewhere);

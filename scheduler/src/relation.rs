@@ -55,7 +55,8 @@ impl Relation {
     }
 }
 
-/// `` `--apart db` ``, or `` `--apart db` of `web` ``.
+/// Formats the relation as `` `--apart db` ``, or as `` `--apart db` of `web` `` if another service
+/// declared it.
 impl std::fmt::Display for Relation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "`{}`", self.affinity)?;

@@ -15,16 +15,17 @@ pub struct TaskRequest {
     pub service_id: ServiceId,
     /// The service's name, for use in refusal messages.
     pub service_name: String,
-    /// Slot from 1; 0 for a task of a global service.
+    /// The slot number, starting at 1, or 0 for a task of a global service.
     pub slot: u64,
     /// Version of the service's task spec: tasks of one version are placed as one group.
     pub spec_version: u64,
     pub spec: Arc<TaskSpec>,
-    /// Ports that it occupies on its node.
+    /// The host ports that the task occupies on its node.
     pub host_ports: Vec<(Protocol, u16)>,
     /// Whether the task needs an address in a network across hosts.
     pub networked: bool,
-    /// The node that was chosen already: that of a global service's task, or the target of a move.
+    /// The node that the task must run on, if it is already chosen. This is the case for a global
+    /// service's task, and for a task that is being moved.
     pub node_id: Option<NodeId>,
     /// The node of the task's predecessor. If no other node accepts the task, this node does, even
     /// while it is low on disk space.
@@ -32,7 +33,8 @@ pub struct TaskRequest {
     /// Whether `last_node` is tried first, because tasks with a `--near` affinity to this service
     /// depend on the task being there.
     pub is_followed: bool,
-    /// The affinities that bind its service. They are the same for all requests of the service.
+    /// The affinities that apply to the task's service. They are the same for all requests of the
+    /// service.
     pub relations: Vec<Relation>,
     pub tie: Option<Arc<Tie>>,
 }
@@ -40,7 +42,7 @@ pub struct TaskRequest {
 /// The nodes to which a task is restricted, because it must be co-located with other tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tie {
-    /// If there are none, the task waits.
+    /// The nodes that the task may run on. If there are none, the task stays pending.
     pub nodes: Vec<NodeId>,
     /// Why no other node takes the task, and what the user can do about that.
     pub reason: String,
@@ -105,8 +107,8 @@ impl From<&Task> for TaskRequest {
     }
 }
 
-/// The host ports that a task occupies: the reported ones when its node has chosen numbers, else
-/// the declared ones.
+/// Returns the host ports that a task occupies. These are the ports that its node has reported, or
+/// the declared ports if there is no report yet.
 pub(crate) fn host_ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
     let ports = if task.status.ports.is_empty() { &task.ports } else { &task.status.ports };
     ports

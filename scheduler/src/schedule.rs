@@ -15,14 +15,15 @@ use std::collections::BTreeSet;
 /// for the task's group instead.
 const WALK_NODES_MAX: usize = 64;
 
-/// A group is ranked as a whole when it has more than one task per this many nodes.
+/// If a group has more than one task per this many nodes, all nodes are ranked for it instead of
+/// using `walk`.
 const NODES_PER_WALKED_TASK: usize = 16;
 
 /// Finds a node for every request that has none in `cluster` yet, and writes the placements into
 /// `cluster`.
 ///
-/// The result does not depend on the order of `requests`. A request that is placed already is
-/// passed over.
+/// The result does not depend on the order of `requests`. Requests that are already placed are
+/// skipped.
 pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp) -> Plan {
     let mut waiting: Vec<&TaskRequest> =
         requests.iter().filter(|request| !cluster.is_placed(request)).collect();
@@ -60,7 +61,7 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
     plan
 }
 
-/// Whether `node` could take the request now.
+/// Checks whether the node can accept the request now.
 ///
 /// # Errors
 /// Returns the first refusal. An unknown node is rejected as not ready.
@@ -79,8 +80,8 @@ pub fn eligible(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> bo
         .is_some_and(|candidate| Filters::new(cluster, request).eligible(candidate))
 }
 
-/// Every node of the cluster with everything that keeps it from taking the request; a node that
-/// could take it has no refusals.
+/// Returns every node of the cluster, with all reasons why it can't accept the request. The list of
+/// reasons is empty for a node that can.
 pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
     let filters = Filters::new(cluster, request);
     cluster
@@ -228,7 +229,7 @@ fn place_pinned(
     }
 }
 
-/// The reasons for the tasks of a group that got no node.
+/// Returns the reasons why the unplaced tasks of a group could not be placed.
 fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<Refusal>)> {
     let mut shared: Option<Vec<Refusal>> = None;
     group

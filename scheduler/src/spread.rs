@@ -34,11 +34,12 @@ pub(crate) struct Rank {
 struct Branch {
     /// The number of the service's tasks in this branch.
     tasks: u64,
-    /// Children by value.
+    /// The indices of the child branches, by label value.
     children: BTreeMap<String, usize>,
-    /// Children that still have candidates: (tasks, place among the values, child).
+    /// The child branches that still have candidates, each as its task count, its position in the
+    /// order of label values, and its index.
     open: BTreeSet<(u64, usize, usize)>,
-    /// Candidates, on the last level.
+    /// The candidate nodes. Only branches on the last level have any.
     candidates: BinaryHeap<Reverse<Rank>>,
 }
 
@@ -92,7 +93,8 @@ impl Ranking {
         }
     }
 
-    /// Opens the branches; called once, after the last [`Ranking::add`].
+    /// Prepares the ranking for use, by ordering the children of each branch. Called once, after
+    /// the last [`Ranking::add`].
     pub(crate) fn open(&mut self) {
         for branch in 0..self.branches.len() {
             let children: Vec<usize> = self.branches[branch].children.values().copied().collect();
@@ -104,7 +106,7 @@ impl Ranking {
         }
     }
 
-    /// Takes the best candidate out.
+    /// Removes and returns the best candidate.
     pub(crate) fn next(&mut self) -> Option<Rank> {
         loop {
             self.path.clear();

@@ -12,13 +12,13 @@ pub(crate) struct Volumes {
     bindings: BTreeMap<SlotKey, BTreeMap<String, NodeId>>,
 }
 
-/// Where a task finds the data of one of its volumes.
+/// The nodes that have the data of one of a task's volumes.
 #[derive(Debug, Clone)]
 pub(crate) struct Home<'a> {
     pub(crate) volume: &'a str,
     /// The task must run on one of these. Never empty.
     pub(crate) nodes: Vec<NodeId>,
-    /// The data belongs to this very slot.
+    /// Whether the data belongs to the task's own slot.
     pub(crate) is_own: bool,
 }
 
@@ -70,7 +70,8 @@ impl Volumes {
         }
     }
 
-    /// The volume of that name on a node, and whether other nodes have one too.
+    /// Returns the volume with this name on the node, and whether other nodes have a volume with
+    /// the same name.
     pub(crate) fn find(&self, name: &str, node_id: NodeId) -> Option<(&Volume, bool)> {
         let named = self.by_name.get(name)?;
         Some((named.get(&node_id)?, named.len() > 1))

@@ -1,4 +1,5 @@
-//! Properties of placement over generated clusters, and the words of refusals.
+//! Property tests of placement over generated clusters, and tests of the messages for tasks that
+//! can't be placed.
 
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -23,7 +24,8 @@ const NOW: Timestamp = Timestamp(1_000_000_000_000);
 struct World {
     nodes: Vec<Node>,
     tasks: Vec<Task>,
-    /// Each affinity, after the service that declares it and the service that it names.
+    /// Each entry is the service that declares an affinity, the service that the affinity names,
+    /// and the affinity.
     affinities: Vec<(ServiceId, ServiceId, Affinity)>,
 }
 
@@ -106,7 +108,7 @@ fn services() -> impl Strategy<Value = Vec<(TaskSpec, u16, usize)>> {
     proptest::collection::vec(one, 1..5)
 }
 
-/// Some tasks run already, the others wait.
+/// Generates clusters in which some tasks already run and the others are pending.
 fn worlds() -> impl Strategy<Value = World> {
     (nodes(), services(), proptest::collection::vec(0..200usize, 0..30)).prop_map(
         |(nodes, services, assigned)| {
@@ -140,7 +142,8 @@ fn view(world: &World) -> Cluster {
     cluster
 }
 
-/// Half of the worlds have affinities. As in a cluster, the rules of near form no circle.
+/// Generates clusters of which half have affinities. As in a real cluster, the required `near`
+/// rules form no cycle.
 fn related_worlds() -> impl Strategy<Value = World> {
     let one = (1..5u128, 1..5u128, any::<[bool; 3]>());
     let some = prop_oneof![Just(Vec::new()), proptest::collection::vec(one, 1..5)];
@@ -159,7 +162,7 @@ fn related_worlds() -> impl Strategy<Value = World> {
     })
 }
 
-/// The affinities of one kind by which other services name this one.
+/// Returns the affinities of the given kind that other services declare towards `service`.
 fn relations_to(world: &World, service: ServiceId, kind: AffinityKind) -> Vec<Relation> {
     let named = world.affinities.iter().filter(|it| it.0 != service && it.1 == service);
     let relations = named.filter(|it| it.2.kind == kind).map(|(from, _, affinity)| Relation {
@@ -190,7 +193,8 @@ fn waiting(world: &World) -> Vec<TaskRequest> {
         .collect()
 }
 
-/// Whether the task would break a rule on the node, counted from the objects.
+/// Whether placing the task on the node would break a placement rule. Computed directly from the
+/// nodes and tasks.
 fn breaks_rule(world: &World, task: &Task, node: &Node) -> bool {
     let has = |service: ServiceId, affinity: &Affinity| {
         let others =
@@ -222,7 +226,8 @@ fn put(world: &mut World, position: usize, node_id: NodeId) {
     world.tasks[position].status.state = TaskState::Running;
 }
 
-/// The first move of any service: the position of its task, its node, and its gain.
+/// Returns the first move proposed for any service: the index of the task, its target node, and the
+/// gain.
 fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
     let cluster = view(world);
     world.tasks.chunk_by(|a, b| a.service_id == b.service_id).find_map(|tasks| {
@@ -241,7 +246,8 @@ fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
     })
 }
 
-/// A node's remaining capacity, counted from the objects and not from the view.
+/// A node's remaining capacity, computed from the nodes and tasks and not from the scheduler's
+/// view.
 struct Use {
     memory: i64,
     tasks: u32,
@@ -277,8 +283,8 @@ fn allowed(node: &Node, task: &Task, used: &Use) -> bool {
         && task.ports.iter().all(|port| !used.ports.contains(&port.published))
 }
 
-/// The rule of placement written down naively: each task in order goes to the best of all nodes
-/// that allow it.
+/// A naive reference implementation of placement: each task in order goes to the best of all
+/// eligible nodes.
 fn naive(world: &World) -> Vec<(TaskId, NodeId)> {
     let mut tasks = world.tasks.clone();
     let mut placements = Vec::new();
@@ -420,7 +426,7 @@ proptest! {
 
     #[test]
     fn moves_keep_all_rules_and_come_to_an_end(mut world in related_worlds(), by_zone in any::<bool>()) {
-        // All tasks begin on two nodes, whether they may or not.
+        // Start all tasks on two nodes, even where that breaks the placement rules.
         for (position, task) in world.tasks.iter_mut().enumerate() {
             task.node_id = Some(world.nodes[position % 2 % world.nodes.len()].id);
             task.status.state = TaskState::Running;
@@ -566,7 +572,7 @@ fn a_slot_runs_only_where_its_volume_is() {
         "{refused}"
     );
     assert!(refused.contains("`shoal volume reset data@n1 --node-is-off`"), "{refused}");
-    // Freed from its volume, the slot may go on.
+    // Once its volume is removed, the slot can be placed on another node.
     cluster.remove_volume(&volume(8, "data", 1, &[(1, 2)]));
     assert_eq!(place(&mut cluster, &task(3, 1, 2, &spec)), Ok(2));
 }
@@ -597,7 +603,7 @@ fn a_node_that_keeps_failing_comes_last_until_the_window_passes() {
         |now| schedule(&mut cluster.clone(), std::slice::from_ref(&request), now).placements[0].1;
     assert_eq!(node_at(NOW).bits(), 2);
     assert_eq!(node_at(later).bits(), 1);
-    // Another service is not concerned.
+    // The placement of another service is not affected.
     assert_eq!(place(&mut cluster.clone(), &task(2, 2, 1, &spec)), Ok(1));
 }
 

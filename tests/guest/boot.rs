@@ -1,5 +1,5 @@
-//! Process 1 of the guest: makes the machine's files its own, starts the runner, buries the dead,
-//! switches off.
+//! Process 1 of the guest: switches its root to the host machine's files, starts the runner, reaps
+//! orphans, and powers off.
 
 use crate::plan::{self, Plan};
 use crate::{RUNNER_ARG, initramfs, machine, runner};
@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::Command;
 
-/// Where the disk is, and every temporary file.
+/// The mount point of the guest's disk, which holds all temporary files.
 pub(crate) const SCRATCH: &str = "/scratch";
 /// The path of the plan after the root was switched, when the initramfs is no longer visible.
 pub(crate) const PLAN_AFTERWARDS: &str = "/run/plan";
@@ -54,8 +54,8 @@ fn prepare() -> Result<()> {
     offer_modules(&plan.modules)
 }
 
-/// As switch_root(8) does it. The kernel's own threads share this process's root, so that they find
-/// `modprobe`.
+/// Switches the root as switch_root(8) does. Kernel threads share this process's root, so they find
+/// `modprobe` afterwards.
 fn enter_root() -> Result<()> {
     std::env::set_current_dir("/root")?;
     let none = None::<&str>;

@@ -1,6 +1,6 @@
 //! The cases that run in the guest.
 
-/// A program of tests.
+/// A test program to run in the guest.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Case {
     pub(crate) name: &'static str,
@@ -8,7 +8,7 @@ pub(crate) struct Case {
     /// The crate and its test target.
     pub(crate) package: &'static str,
     pub(crate) target: &'static str,
-    /// Tests to run; none: all.
+    /// The tests to run. Empty means all.
     pub(crate) tests: &'static [&'static str],
     /// Tests that can't run in the guest, and why.
     pub(crate) not: &'static [(&'static str, &'static str)],
@@ -22,7 +22,7 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    /// All tests of a program, as they are.
+    /// The defaults for a case, which run all tests of a program.
     const WHOLE: Self = Self {
         name: "",
         about: "",
@@ -93,7 +93,7 @@ pub(crate) const CASES: &[Case] = &[
         ],
         ..Case::WHOLE
     },
-    // It comes last, because a failure leaves the guest's clock wrong.
+    // This case comes last, because its failure leaves the guest's clock wrong.
     Case {
         name: "clock",
         about: "a cluster whose clock jumps by a day, both ways",

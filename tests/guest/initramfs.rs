@@ -1,5 +1,5 @@
-//! The guest's first file system: this program, the modules that it needs to see more, and the
-//! plan.
+//! The guest's initramfs: this program, the modules that it needs to mount the host machine's
+//! files, and the plan.
 
 use std::path::{Path, PathBuf};
 

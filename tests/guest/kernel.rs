@@ -28,8 +28,8 @@ impl Kernel {
         self.root.join("lib/modules").join(&self.release)
     }
 
-    /// Files of these modules and of all that they need, in the order in which they load. Built-in
-    /// modules have none.
+    /// Returns the files of these modules and of all their dependencies, in load order. Built-in
+    /// modules have no file.
     pub(crate) fn load_order(&self, names: &[&str]) -> Result<Vec<PathBuf>> {
         let path = self.modules().join("modules.dep");
         let text = std::fs::read_to_string(&path)

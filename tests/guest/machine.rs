@@ -1,4 +1,4 @@
-//! The machine: made, started, watched, and ended in time.
+//! Creates, starts and monitors the virtual machine, and kills it at its deadline.
 
 use crate::kernel::Kernel;
 use crate::plan::Plan;
@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 const WALL_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Memory of the guest.
 const MEMORY_MIB: u32 = 3072;
-/// Size of the guest's disk; a hole until it is written to.
+/// Size of the guest's disk, which is a sparse file.
 const DISK_BYTES: u64 = 4 << 30;
 /// The 9p mount tag under which the guest finds this machine's files.
 pub(crate) const FILES_TAG: &str = "machine";
-/// The modules that the guest needs before it sees this machine's files; it loads all others by
-/// itself, as any Debian does. `crc32c` is not in the dependencies of modules that request it by
-/// name.
+/// The modules that the guest needs before it can see this machine's files. It loads all others on
+/// demand, as any Debian does. `crc32c` is listed because the modules that request it by name don't
+/// declare it as a dependency.
 const FIRST_MODULES: &[&str] =
     &["crc32c_generic", "virtio_pci", "virtio_blk", "9pnet_virtio", "9p", "overlay", "ext4"];
 
-/// Runs the plan in a machine of its own.
+/// Runs the plan in a new virtual machine.
 pub(crate) fn run(dir: &Path, kernel: &Kernel, plan: &Plan) -> Result<()> {
     let own = std::env::current_exe().context("failed to find this program")?;
     let modules = kernel.load_order(FIRST_MODULES)?;
@@ -56,15 +56,15 @@ fn start(kernel: &Kernel, initrd: &Path, disk: &Path) -> Result<Child> {
     let mut command = Command::new("qemu-system-x86_64");
     command.args(["-nodefaults", "-nographic", "-no-reboot", "-nic", "none"]);
     // Hardware virtualisation is not used, even if it is available. The guest's clock counts
-    // its instructions: a busy machine makes the tests longer and not late, so that they need no
-    // other deadlines here than elsewhere.
+    // instructions, so a busy host slows the tests down without making them time out, and they can
+    // keep their usual deadlines.
     command.args(["-accel", "tcg", "-cpu", "max", "-smp", "1"]);
     command.args(["-icount", "shift=0,align=off,sleep=on"]);
     command.arg("-m").arg(format!("{MEMORY_MIB}M"));
     command.args(["-serial", "stdio"]);
     command.arg("-kernel").arg(kernel.image());
     command.arg("-initrd").arg(initrd);
-    // The last word tells a test that it may set the clock.
+    // `shoal.guest` on the kernel's command line tells a test that it may set the clock.
     command.args(["-append", "console=ttyS0 panic=-1 loglevel=4 quiet shoal.guest"]);
     // Nothing on the disk outlives the machine.
     let drive = format!("file={},if=virtio,format=raw,cache=unsafe", disk.display());

@@ -1,10 +1,9 @@
-//! Tests on another kernel: a machine of QEMU's with Debian's kernel, where control groups are of
-//! the second generation only, and WireGuard is in the kernel. `cargo xtask guest` runs it, as
-//! root.
+//! Runs tests on another kernel: a QEMU virtual machine with Debian's kernel, which has cgroup v2
+//! only and in-kernel WireGuard. `cargo xtask guest` runs this program as root.
 //!
-//! The machine sees this one's files, read-only, and writes to its own memory and to a disk of its
-//! own. This program makes and starts it, and is also its process 1, which runs the tests there and
-//! switches it off.
+//! The guest sees the host's files read-only, and writes only to its own memory and disk. This
+//! program creates and starts the guest. It is also the guest's process 1, which runs the tests
+//! there and powers it off.
 
 mod boot;
 mod cases;
@@ -20,7 +19,7 @@ use plan::Plan;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-/// First argument of this program where it runs the cases in the guest.
+/// The first argument that makes this program run the cases inside the guest.
 const RUNNER_ARG: &str = "--in-the-guest";
 
 fn main() -> ExitCode {
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// On this machine: makes what the guest needs, and runs it.
+/// Runs on the host: prepares everything that the guest needs, and boots it.
 fn drive(words: &[String]) -> Result<()> {
     if words.iter().any(|word| word == "--list") {
         for case in CASES {
@@ -71,7 +70,7 @@ fn drive(words: &[String]) -> Result<()> {
     machine::run(&dir, &kernel, &plan)
 }
 
-/// Where the kernel is kept between runs: beside what cargo builds.
+/// Returns the directory that caches the kernel between runs, next to cargo's build output.
 fn cache_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().context("failed to find this program")?;
     let target = own.ancestors().nth(3);
@@ -105,7 +104,7 @@ fn programs(names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     Ok(found)
 }
 
-/// The program of a case, if this line of cargo's is about it.
+/// Returns the path of a case's test program, if this line of cargo's output reports it.
 fn executable_of(line: &str, case: &cases::Case) -> Option<PathBuf> {
     let message: serde_json::Value = serde_json::from_str(line).ok()?;
     let target = &message["target"];

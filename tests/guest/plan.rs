@@ -1,4 +1,4 @@
-//! The guest's instructions, as a file of lines in its first file system.
+//! The guest's instructions, stored as a line-based file in its initramfs.
 
 use anyhow::{Context, Result};
 use std::fmt::Write as _;
@@ -12,9 +12,9 @@ pub(crate) const PATH: &str = "/plan";
 pub(crate) struct Plan {
     /// Directory of the kernel's modules, on the machine's file system.
     pub(crate) modules: PathBuf,
-    /// Cases to run; none: all.
+    /// The cases to run. Empty means all.
     pub(crate) names: Vec<String>,
-    /// Tests to run in them; none: all.
+    /// The tests to run in those cases. Empty means all.
     pub(crate) filters: Vec<String>,
     /// The program of each case.
     pub(crate) programs: Vec<(String, PathBuf)>,

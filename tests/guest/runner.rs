@@ -1,4 +1,4 @@
-//! Runs the cases in the guest, one after the other, and says how they ended.
+//! Runs the cases in the guest one after the other, and reports their results.
 
 use crate::boot::{PLAN_AFTERWARDS, SCRATCH};
 use crate::cases::{CASES, Case};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const PASSED: &str = "guest: every case passed";
 const FAILED: &str = "guest: cases failed: ";
-/// Programs of Debian that tests call.
+/// The `PATH` in which tests find Debian's programs.
 pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How often a silent program is polled.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
@@ -49,7 +49,7 @@ pub(crate) fn main() -> Result<()> {
     Ok(())
 }
 
-/// Runs one case; answers how many tests passed.
+/// Runs one case, and returns how many tests passed.
 fn run(case: &Case, plan: &Plan) -> Result<u32> {
     let program = plan.programs.iter().find(|(name, _)| name == case.name);
     let (_, program) = program.context("it has no program")?;
@@ -164,7 +164,8 @@ impl Summary {
 mod tests {
     use super::*;
 
-    /// Whether a program that says this, and may leave out one test, has passed.
+    /// Checks the result for a program that prints `lines` and may ignore one test. `expected` is
+    /// the number of passed tests, or `None` for a failure.
     fn check(lines: &[&str], expected: Option<u32>) {
         let case = Case { ignored: 1, ..CASES[0] };
         let mut summary = Summary::default();

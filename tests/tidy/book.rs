@@ -1,5 +1,5 @@
-//! The documentation's links lead somewhere, the book lists all of its pages, and it describes the
-//! present version.
+//! Checks that the documentation's links resolve, that the book lists all of its pages, and that it
+//! describes the current version.
 
 #![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
 

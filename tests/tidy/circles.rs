@@ -1,4 +1,4 @@
-//! Neither the files nor the modules of a crate import each other in circles.
+//! Checks that neither the files nor the modules of a crate form import cycles.
 //!
 //! A module is a file together with the directory of its submodules. Modules are compared with
 //! their siblings, at every depth. They can form a circle although their files form none: `a/x.rs`
@@ -81,13 +81,14 @@ fn module_circles(files: &[File]) -> Circles {
     circles(files, |import| {
         let from = module(import.from);
         let to = module(import.to);
-        // The paths part at two siblings, unless one module contains the other.
+        // Attribute the import to the two sibling modules at which the paths diverge. There are
+        // none if one module contains the other.
         let depth = from.iter().zip(&to).position(|(left, right)| left != right)?;
         Some((from[..=depth].join("::"), to[..=depth].join("::")))
     })
 }
 
-/// The circles in the graph that has the `edge` of each import.
+/// Returns the cycles in the graph whose edges come from applying `edge` to each import.
 fn circles(files: &[File], edge: impl Fn(&Import<'_>) -> Option<(String, String)>) -> Circles {
     let mut graph = BTreeMap::<String, BTreeMap<String, BTreeSet<String>>>::new();
     for import in imports(files) {

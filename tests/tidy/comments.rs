@@ -1,4 +1,4 @@
-//! Comments end where the code does. rustfmt wraps only the code.
+//! Checks that comments stay within the code's line width, because rustfmt wraps only the code.
 
 use crate::{root, source_files};
 

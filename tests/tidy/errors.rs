@@ -1,5 +1,5 @@
-//! Errors have types: no production code fails with a bare text, which no caller could tell from
-//! another.
+//! Checks that errors are typed: no production code may fail with a bare string, which callers
+//! could not match on.
 
 use crate::{root, source_files};
 use std::path::Path;
@@ -59,7 +59,7 @@ fn has_text_as_error(code: &str) -> bool {
     })
 }
 
-/// The second of the type arguments with which `code` begins.
+/// Returns the second type argument of the list at the start of `code`.
 fn second_argument(code: &str) -> Option<&str> {
     let mut depth = 0;
     let mut start = None;

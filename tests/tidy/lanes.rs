@@ -1,4 +1,4 @@
-//! A test's path says when and how it runs.
+//! Checks the conventions by which a test's module path decides when and how it runs.
 
 use crate::{root, source_files};
 

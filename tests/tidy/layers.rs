@@ -1,4 +1,4 @@
-//! The layers of the manager, as far as the borders of its crates do not guard them.
+//! Checks the manager's layering rules that crate boundaries don't enforce.
 
 use crate::imports::{imports, production_files};
 use crate::root;
@@ -41,7 +41,8 @@ const REFUSALS: [(&str, &str); 9] = [
     ("ErrorCode", "ResourceExhausted"),
 ];
 
-/// Each of these files of `control` has one refusal, which passes on what no rule can know.
+/// The files of `control` that may each contain one refusal, because it reports a failure that no
+/// validation rule could predict.
 const REPORTERS: [&str; 6] = [
     // A receiver did not accept the test alert.
     "alert.rs",

@@ -1,4 +1,5 @@
-//! Rules of the house that no compiler checks: the direction of the arrows and the size of files.
+//! Project rules that the compiler does not check: the allowed dependencies between crates, and the
+//! size of files.
 
 mod api_page;
 mod book;
@@ -28,8 +29,8 @@ const ATOMIC_FILE: &str = "shoal-atomic-file";
 const SPAWN: &str = "shoal-spawn";
 /// Every crate that retries may depend on this one.
 const BACKOFF: &str = "shoal-backoff";
-/// Which crate of ours may depend on which. Transitive arrows need not be repeated, but are
-/// allowed.
+/// The allowed dependencies between the workspace's crates. Transitive dependencies are allowed
+/// without being listed.
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
@@ -334,7 +335,7 @@ fn source_files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The events of the cluster come from the manager, and meet those of the engine in `node/history`.
+/// Cluster events come from the manager and not from the engine. `node/history` merges the two.
 #[test]
 fn the_engine_has_no_events_of_the_cluster() {
     const WORDS: [&str; 4] =
@@ -382,7 +383,8 @@ fn every_module_says_what_it_is_for() {
     assert!(silent.is_empty(), "without a `//!` line: {silent:?}");
 }
 
-/// The lint `missing_docs` can't leave out fields and variants, whose names usually say it all.
+/// This replaces the lint `missing_docs`, which can't exempt fields and variants, whose names are
+/// usually self-explanatory.
 #[test]
 fn public_types_and_functions_are_documented() {
     const KINDS: [&str; 8] = ["fn", "async", "const", "static", "struct", "enum", "trait", "type"];
@@ -396,13 +398,14 @@ fn public_types_and_functions_are_documented() {
         let mut documented = false;
         for line in std::fs::read_to_string(&path).expect("text").lines().map(str::trim) {
             let kind = line.strip_prefix("pub ").and_then(|rest| rest.split(' ').next());
-            // An endpoint of the API has its description as an argument, from which the reference
-            // is made.
+            // An API endpoint counts as documented, because its description is an argument, from
+            // which the reference is generated.
             documented |= line.starts_with("pub const") && line.contains(": Endpoint");
             if !documented && kind.is_some_and(|kind| KINDS.contains(&kind)) {
                 bare.push(format!("{}: {line}", path.display()));
             }
-            // Attributes may stand between a comment and its item; in a macro the comment is one.
+            // Attributes may come between a doc comment and its item. In a macro, the doc comment
+            // is itself an attribute.
             let is_doc = line.starts_with("///") || line.starts_with("$(#[");
             documented =
                 is_doc || (documented && !line.is_empty() && !line.ends_with([';', '{', '}']));

@@ -1,4 +1,4 @@
-//! A type's name says what it is, so that a search for it finds one thing.
+//! Checks that type names are specific, so that a search for one finds a single type.
 
 use crate::traits::declared;
 

@@ -1,4 +1,5 @@
-//! A trait is one seam. One with very many methods is several, and must be split.
+//! Checks the size of traits. A trait should be one abstraction, so one with very many methods must
+//! be split.
 
 use std::path::Path;
 

@@ -45,10 +45,10 @@ const SERIAL_BYTES: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// A key pair could not be made.
-    #[error("failed to make a key pair")]
+    #[error("failed to generate a key pair")]
     MakeKey(#[source] X509Error),
     /// The root certificate could not be made.
-    #[error("failed to make the root certificate")]
+    #[error("failed to create the root certificate")]
     MakeRoot(#[source] X509Error),
     /// The stored root certificate or key is damaged.
     #[error("failed to read the root certificate and its key")]

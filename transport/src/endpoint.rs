@@ -258,7 +258,7 @@ impl std::fmt::Debug for Endpoint {
 
 impl Endpoint {
     /// Binds `addr`. Must be called inside a tokio runtime, which then drives this endpoint.
-    /// Without an identity every incoming packet is dropped until [`IdentityHandle::swap`] brings
+    /// Without an identity, every incoming packet is dropped until [`IdentityHandle::swap`] sets
     /// one.
     ///
     /// # Errors
@@ -394,7 +394,7 @@ impl Endpoint {
         Ok(self.0.quic.local_addr()?.port())
     }
 
-    /// The address that it was bound to at first.
+    /// Returns the address that the endpoint was originally bound to.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.local_addr
     }
@@ -414,7 +414,7 @@ impl Endpoint {
             self.0.tracker.wait().await;
         };
         if tokio::time::timeout(SHUTDOWN_LIMIT, gone).await.is_err() {
-            tracing::debug!("calls or peers outlived the shutdown limit");
+            tracing::debug!("calls or peer connections were still open after the shutdown timeout");
         }
     }
 
@@ -543,7 +543,8 @@ impl Endpoint {
     }
 }
 
-/// A socket at `[::]` serves IPv4 too, whatever the sysctl `net.ipv6.bindv6only` says.
+/// Binds a UDP socket. A socket at `[::]` serves IPv4 too, regardless of the sysctl
+/// `net.ipv6.bindv6only`.
 fn bind_socket(addr: SocketAddr) -> io::Result<UdpSocket> {
     if addr.is_ipv4() {
         return UdpSocket::bind(addr);
@@ -581,8 +582,8 @@ impl Connector for Endpoint {
         method: Method,
     ) -> Result<RpcStream, TransportError> {
         let mut last = None;
-        // A connection may have died since its last use; that shows when a stream is opened, before
-        // anything is sent.
+        // Try twice, because a pooled connection may have died since its last use. That shows when
+        // a stream is opened, before anything is sent, so the retry is safe.
         for _attempt in 0..2 {
             let identity = self.0.identity.current().ok_or(TransportError::NoIdentity)?;
             let silence_max = self.slowed(self.0.options.silence_max);

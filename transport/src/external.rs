@@ -41,17 +41,20 @@ pub enum ExternalError {
     Tls(#[source] rustls::Error),
     #[error("the request failed")]
     Io(#[from] io::Error),
-    #[error("it did not answer within {} s", DEADLINE.as_secs())]
+    #[error("the external CA did not respond within {} s", DEADLINE.as_secs())]
     TimedOut,
     #[error("it refused: {0}")]
     Refused(String),
-    #[error("its certificate is not for the node and the key that were asked for")]
+    #[error("the issued certificate does not match the requested node and key")]
     OtherSubject,
-    #[error("its certificate lives for less than two hours: raise `expiry` in its profile")]
+    #[error(
+        "the issued certificate is valid for less than two hours: raise `expiry` in the external \
+         CA's profile"
+    )]
     Life,
     #[error(
-        "nodes would not accept its certificate, which must come straight from the root, for \
-         `server auth` and `client auth`"
+        "nodes would not accept the issued certificate: it must be signed directly by the root \
+         CA, and allow `server auth` and `client auth`"
     )]
     Unusable(#[source] rustls::Error),
 }

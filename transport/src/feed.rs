@@ -37,7 +37,8 @@ pub trait Feed: Sync {
     /// Why a stream has ended.
     type Error: std::error::Error;
 
-    /// Works on one stream until it fails. The future is dropped when the leader changes.
+    /// Exchanges messages on one stream until it fails. The future is dropped when the leader
+    /// changes.
     ///
     /// It sets `has_received` once a message has arrived. The next stream is then opened after the
     /// shortest pause.
@@ -117,7 +118,7 @@ mod tests {
         }
     }
 
-    /// Each of its streams breaks after a minute.
+    /// A feed whose streams each break after a minute.
     struct Breaking;
 
     impl Feed for Breaking {

@@ -61,7 +61,7 @@ pub enum FilesError {
 #[derive(Debug, Clone)]
 pub struct IdentityFiles {
     directory: PathBuf,
-    /// The key, while it must not be on disk in the clear.
+    /// The key, held in memory while it must not be on disk unencrypted.
     held: Arc<Mutex<Option<NodeKey>>>,
 }
 
@@ -169,7 +169,7 @@ impl IdentityFiles {
             .map_err(|err| FilesError::Unusable { path: path.to_owned(), err })
     }
 
-    /// Stores certificate and root; the key is there already.
+    /// Stores the certificate and the root. The key must be stored already.
     ///
     /// # Errors
     /// [`FilesError::Write`].

@@ -20,13 +20,13 @@ use x509_cert::request::{CertReq, CertReqInfo, Version};
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// A key pair could not be made.
-    #[error("failed to make the node's key")]
+    #[error("failed to generate the node's key")]
     MakeKey(#[source] X509Error),
     /// The key is damaged, or not ECDSA P-256.
     #[error("failed to read the node's key")]
     ReadKey(#[source] X509Error),
     /// The signing request could not be signed.
-    #[error("failed to make a signing request")]
+    #[error("failed to create a signing request")]
     MakeRequest(#[source] X509Error),
     /// The certificate is not X.509.
     #[error("failed to read a certificate")]
@@ -361,7 +361,7 @@ impl IdentityHandle {
         self.0.send_replace(identity);
     }
 
-    /// Follows changes.
+    /// Returns a receiver that is notified when the identity changes.
     pub fn subscribe(&self) -> watch::Receiver<Option<Identity>> {
         self.0.subscribe()
     }

@@ -40,7 +40,7 @@ pub enum ImportError {
     NotAuthority,
     #[error("the certificate must be valid now, and for at least another year")]
     Life,
-    #[error("nodes would not accept what this certificate and key sign: {reason}")]
+    #[error("nodes would not accept certificates signed with this certificate and key: {reason}")]
     Trial { reason: String },
 }
 

@@ -33,7 +33,7 @@ pub enum JoinError {
     ForeignToken,
     /// The response contains a different root than the token specifies, or than the node trusted
     /// before.
-    #[error("the manager at {addr} answered with a certificate from another cluster")]
+    #[error("the manager at {addr} presented a certificate from another cluster")]
     WrongRoot { addr: SocketAddr },
 }
 

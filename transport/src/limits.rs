@@ -76,9 +76,9 @@ pub(crate) struct Permissions {
 /// Why a frame is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
-    #[error("the peer has lost the right to this call")]
+    #[error("the peer is no longer authorized for this call")]
     Revoked,
-    #[error("the peer's calls have used up its budget of memory")]
+    #[error("the peer's calls have used up its memory budget")]
     Budget,
     #[error("the peer did not finish a frame in time")]
     Deadline,

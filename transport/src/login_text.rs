@@ -1,5 +1,5 @@
-//! The texts that people pass around: tokens, the address of an access port, and the link of an
-//! invitation.
+//! Formats and parses the strings that users share: tokens, the address of an access port, and
+//! invitation links.
 //!
 //! Each carries the *pin*, the SHA-256 of the port's root certificate in hexadecimal. A client uses
 //! it to authenticate the cluster before it sends any credential.

@@ -96,10 +96,10 @@ pub enum TransportError {
         err: quinn::ConnectionError,
     },
     /// The peer speaks none of this binary's versions of the transport.
-    #[error("{addr} runs a version of Shoal that this one can't talk to: install the same on both")]
+    #[error("{addr} runs an incompatible version of Shoal: install the same version on both nodes")]
     Incompatible { addr: SocketAddr },
     /// No answer arrived in time.
-    #[error("{addr} did not answer within {} ms", limit.as_millis())]
+    #[error("{addr} did not respond within {} ms", limit.as_millis())]
     TimedOut {
         addr: SocketAddr,
         /// How long the caller waited.
@@ -109,7 +109,7 @@ pub enum TransportError {
     #[error("{addr} identifies as {} `{}`, expected {expected}", found.role, found.node_id)]
     WrongPeer { addr: SocketAddr, expected: Expect, found: Box<PeerIdentity> },
     /// The certificate at that address does not identify the peer.
-    #[error("the certificate of {addr} does not name a node")]
+    #[error("the certificate of {addr} does not identify a node")]
     UnreadablePeer { addr: SocketAddr },
     /// An underlying connection failed. Used by other implementations of [`Connector`].
     #[error("failed to connect to {addr}")]
@@ -174,7 +174,8 @@ pub trait RpcHandler: Send + Sync + 'static {
         Box::pin(std::future::pending())
     }
 
-    /// `caller` lacked the rights for `method`. This node's knowledge may be out of date.
+    /// Called when `caller` lacked the rights for `method`. This node's knowledge of those rights
+    /// may be out of date.
     fn refused(&self, _caller: &PeerIdentity, _method: Method) {}
 }
 
@@ -195,7 +196,7 @@ pub enum CallError {
     #[error(transparent)]
     Remote(#[from] RpcError),
     /// The deadline passed, so it is unknown whether the call was executed.
-    #[error("{addr} did not answer the call within {} ms", deadline.as_millis())]
+    #[error("{addr} did not respond to the call within {} ms", deadline.as_millis())]
     TimedOut {
         addr: SocketAddr,
         /// How long the caller waited.

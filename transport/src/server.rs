@@ -293,7 +293,8 @@ impl Server {
                 if let Some(ip) = unauthenticated.evict_beyond(UNAUTHENTICATED_PEERS_MAX, 1)
                     && let Some(total) = self.evictions.count()
                 {
-                    warn!(%ip, total, "too many peers that are not nodes; closing those of the busiest address");
+                    warn!(%ip, total, "too many unauthenticated peers; closing connections from \
+                         the address that has the most");
                 }
                 let note_call = || place.note_call();
                 let served = place.evicted.run_until_cancelled(streams(is_greeted, &note_call));

@@ -80,7 +80,7 @@ pub enum StreamError {
     #[error("the frame is {bytes} bytes; at most {bytes_max} are allowed")]
     FrameTooLarge { bytes: usize, bytes_max: usize },
     /// The stream ended inside a frame, or before the frame that had to come.
-    #[error("the stream ended before the answer was complete")]
+    #[error("the stream ended before the response was complete")]
     Truncated,
     /// An earlier send was cancelled midway and left a partial frame.
     #[error("an earlier frame was only partially sent")]

@@ -1,5 +1,5 @@
-//! quinn's runtime for tokio, except that a timer which was postponed no longer wakes its thread at
-//! the old time.
+//! quinn's runtime for tokio, except that a postponed timer does not wake its thread at its old
+//! deadline.
 //!
 //! A connection postpones its timer for each packet that is acknowledged. tokio does not reschedule
 //! a postponed timer until its old deadline arrives, which wakes the thread. On a quiet connection,
@@ -39,7 +39,8 @@ impl quinn::Runtime for QuietRuntime {
 struct Timer(Pin<Box<Sleep>>);
 
 impl AsyncTimer for Timer {
-    /// The new timer has no waker yet, but quinn polls it right afterwards.
+    /// Replaces the timer. The new one has no waker yet, which is safe because quinn polls it right
+    /// afterwards.
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         self.0.set(sleep_until(at.into()));
     }
@@ -57,7 +58,8 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Duration;
 
-    /// How often the thread goes to sleep until a timer expires that was postponed once.
+    /// Counts how often the thread goes to sleep while it waits for a timer that was postponed
+    /// once.
     fn sleeps(quic: &dyn quinn::Runtime) -> u32 {
         let sleeps = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&sleeps);

@@ -27,8 +27,8 @@ pub enum ParseTokenError {
     NotAToken,
     /// The token has a newer format.
     #[error(
-        "the join token has a format that this version does not support: use the same version as \
-         the cluster"
+        "the join token has a format that this version does not support: use the same version of \
+         Shoal as the cluster"
     )]
     UnknownVersion,
     /// The token is truncated, or has extra characters.
@@ -146,7 +146,7 @@ mod tests {
         check_refused(&text[..text.len() - 1], ParseTokenError::Damaged);
         check_refused(&format!("{text}0"), ParseTokenError::Damaged);
         check_refused(&text.replacen("-1-", "-1-z", 1), ParseTokenError::Damaged);
-        // The largest text has more than 256 bits.
+        // The largest 50-digit number in base 36 overflows the 256 bits of a digest.
         let too_large = format!("{TOKEN_PREFIX}{}-{}", "z".repeat(50), "0".repeat(25));
         check_refused(&too_large, ParseTokenError::Damaged);
     }

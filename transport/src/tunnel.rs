@@ -176,7 +176,7 @@ mod tests {
     use shoal_spawn::JoinHandle;
     use tokio::io::{DuplexStream, duplex};
 
-    /// The user's side of a relay on `carrier`.
+    /// Starts a relay on `carrier`. Returns the user's end of it, and the relay's task.
     fn end(carrier: DuplexStream) -> (DuplexStream, JoinHandle<io::Result<()>>) {
         let (user, mut plain) = duplex(FRAME_BYTES_MAX);
         (user, shoal_spawn::spawn(async move { relay(&mut plain, Box::new(carrier)).await }))

@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(all.evict_beyond(5, 1), None);
         assert_eq!(all.evict_beyond(4, 1), Some(ip(2)));
         assert_eq!(evicted(), [false, false, true, false, false]);
-        // Calling on every connection does not protect an address.
+        // An address can't avoid eviction by making a call on each of its connections.
         places[3].note_call();
         all.evict_beyond(3, 1);
         assert_eq!(evicted(), [false, true, true, false, false]);
@@ -159,7 +159,8 @@ mod tests {
         let client = [1; 4].map(enter);
         let _later: Vec<_> = (50..63).map(enter).collect();
         assert!(client.iter().all(|place| !place.evicted.is_cancelled()));
-        // One more than is usual makes it the busiest address.
+        // With one connection more than usual, the client's address becomes the busiest, and loses
+        // its oldest connection.
         let _fifth = enter(1);
         assert!(client[0].evicted.is_cancelled());
     }

@@ -136,7 +136,8 @@ impl WebSocket {
 mod tests {
     use super::*;
 
-    /// Feeds byte by byte.
+    /// Feeds `input` to a WebSocket byte by byte, and checks the decoded `data` and the queued
+    /// `answer`.
     fn check(input: &[u8], data: &[u8], answer: &[u8]) {
         let mut socket = WebSocket::default();
         let found: Vec<u8> = input.chunks(1).flat_map(|byte| socket.receive(byte)).collect();

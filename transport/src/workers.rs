@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use tokio_util::sync::CancellationToken;
 
-/// Who is charged for a connection.
+/// The owner to which a connection is charged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holder {
     Key(KeyDigest),

@@ -44,8 +44,8 @@ fn platform(target: Target) -> String {
     format!("{system}-{}", architecture(target))
 }
 
-/// The name of a binary beside the client, and of its archive without `.tar.gz`. The client and
-/// `install.sh` rely on it.
+/// Returns the file name of a binary that is installed next to the client, which is also the name
+/// of its archive without `.tar.gz`. The client and `install.sh` rely on it.
 pub(crate) fn file_name(version: &str, target: Target) -> String {
     format!("shoal-{version}-{}", platform(target))
 }
@@ -102,13 +102,14 @@ pub(crate) fn build(target: Target, profile: Profile) -> Result<PathBuf> {
     Ok(dir.join(name))
 }
 
-/// A server's binary is linked with Debian's static C library, which a Mac does not have.
+/// Whether `target` must be built in a container. That is so on a Mac, which lacks Debian's static
+/// C library that a server's binary is linked with.
 pub(crate) fn needs_container(target: Target) -> bool {
     cfg!(target_os = "macos") && !target.is_mac()
 }
 
-/// The container has the Mac's own architecture, and compiles for the other one without emulation.
-/// Two volumes keep the crates and the compiler's results for the next time.
+/// Builds in a container of the Mac's own architecture, which cross-compiles for the other one
+/// without emulation. Two volumes cache the crates and the build output between runs.
 fn build_in_container(target: Target, profile: Profile, dir: &Path, name: &str) -> Result<()> {
     let script = format!(
         "rustup toolchain install; rustup target add {}; cargo xtask build {} {}; cp /build/binaries/{name} /out/",
@@ -126,6 +127,7 @@ fn build_in_container(target: Target, profile: Profile, dir: &Path, name: &str) 
     docker.args(["run", "--rm", "--init", "--workdir=/shoal", "--env=CARGO_TARGET_DIR=/build"]);
     docker.args(["--env=SHOAL_RELEASE_KEY", "--env=SHOAL_RELEASE_URL"]);
     docker.args(mounts.map(|mount| format!("--mount={mount}")));
-    run(docker.args([IMAGE, "sh", "-ec", script.as_str()]))
-        .context("on a Mac, a server's binary is built by a Docker that runs on this computer")
+    run(docker.args([IMAGE, "sh", "-ec", script.as_str()])).context(
+        "on a Mac, building a server's binary requires Docker to be running on this computer",
+    )
 }

@@ -35,14 +35,16 @@ fn build_and_run(clone: &Path, label: &str) -> Result<()> {
     let start = Instant::now();
     let cpu_before = children_cpu_seconds()?;
     let mut build = cargo(&["run", "--quiet", "--target-dir", "target", "--", "--version"]);
-    // Each commit gets only what its own `.cargo/config.toml` sets.
+    // Clear the inherited variables, so that each commit is built only with what its own
+    // `.cargo/config.toml` sets.
     run(build.current_dir(clone).env_remove("CFLAGS").env_remove("MALLOC_CONF"))?;
     let cpu = children_cpu_seconds()? - cpu_before;
     println!("{label}: {:.1} s, CPU time {cpu:.1} s", start.elapsed().as_secs_f64());
     Ok(())
 }
 
-/// `cutime` and `cstime` of proc_pid_stat(5), which count hundredths of a second.
+/// Returns the CPU time of child processes, from `cutime` and `cstime` of proc_pid_stat(5), which
+/// count hundredths of a second.
 fn children_cpu_seconds() -> Result<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();

@@ -7,7 +7,8 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The variable that names a program to the tests, its Go module, and the package of its command.
+/// For each client: the environment variable that gives the tests its path, its Go module, and the
+/// package of its command.
 const PROGRAMS: [(&str, &str, &str); 5] = [
     ("SHOAL_DOCKER", "github.com/docker/cli@v29.5.2+incompatible", "./cmd/docker"),
     ("SHOAL_BUILDX", "github.com/docker/buildx@v0.34.1", "./cmd/buildx"),
@@ -75,7 +76,10 @@ fn install(
         let program = match std::env::var_os(variable).map(PathBuf::from).or_else(prebuilt) {
             Some(ready) => std::fs::canonicalize(ready).context(variable)?,
             None => build(&dir, module, package).with_context(|| {
-                format!("failed to build `{module}`: install Go, or name the program in {variable}")
+                format!(
+                    "failed to build `{module}`: install Go, or set {variable} to the program's \
+                     path"
+                )
             })?,
         };
         variables.push((variable, program));
@@ -88,8 +92,8 @@ fn install(
     Ok(variables)
 }
 
-/// Builds a copy of the module. `go install` takes not all of them: Compose excludes versions, and
-/// the client calls its `go.mod` `vendor.mod`.
+/// Builds a program in a copy of its Go module. `go install` can't build all of them, because
+/// Compose excludes versions, and Docker's client names its `go.mod` `vendor.mod`.
 fn build(dir: &Path, module: &str, package: &str) -> Result<PathBuf> {
     let copy = dir.join(module.replace(['/', '@'], "-"));
     let output = Command::new("go").args(["mod", "download", "-json", module]).output()?;

@@ -5,8 +5,9 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// What the quick build asks cargo for. That decides the features of all crates. With the whole
-/// workspace and any example they are those of the tests, so the two builds share every crate.
+/// The cargo arguments of the quick build. They decide the features of all crates. Selecting the
+/// whole workspace and an example gives the same features as in the tests, so the two builds share
+/// every crate.
 pub(crate) const QUICK_BUILD: [&str; 5] = ["--workspace", "--bin", "shoal", "--example", "shim"];
 
 pub(crate) fn root() -> PathBuf {
@@ -56,8 +57,8 @@ pub(crate) fn sealed(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Removes the variables with which `cargo run` describes this program. ring's build script watches
-/// them, so ring and all above it would be compiled again.
+/// Removes the package variables that `cargo run` sets for this program. ring's build script
+/// watches them, so ring and all its dependents would be compiled again.
 pub(crate) fn without_package(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let starts = |prefix| name.to_string_lossy().starts_with(prefix);
@@ -74,7 +75,7 @@ pub(crate) fn quick_build() -> Result<PathBuf> {
     Ok(example("", "debug")?.with_file_name("shoal"))
 }
 
-/// An example that was built.
+/// Returns the path of an example that was built with `profile`.
 pub(crate) fn example(name: &str, profile: &str) -> Result<PathBuf> {
     // This program is in `debug`, beside `dist`.
     let own = std::env::current_exe().context("failed to find this program")?;

@@ -1,5 +1,5 @@
-//! The two commands of a newcomer: `install` puts an optimised `shoal` on the `PATH`, and `demo`
-//! shows a quick build.
+//! The two commands for new users: `install` puts an optimised `shoal` on the `PATH`, and `demo`
+//! runs the demo with a quick build.
 
 use crate::binaries::{self, Profile, file_name, native_target, needs_container, target_named};
 use crate::commands::{quick_build, root};
@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SERVERS: [Target; 2] = [Target::LinuxAmd64, Target::LinuxArm64];
-const NO_DOCKER: &str = "a Mac needs Docker to build a server's binary. Or run `cargo xtask build \
-    linux-amd64` (or `linux-arm64`) on a Linux computer, and give that file to `shoal machine` with `--binary`";
+const NO_DOCKER: &str = "a Mac needs Docker to build a server's binary. Alternatively, run `cargo \
+     xtask build linux-amd64` (or `linux-arm64`) on a Linux computer, and pass the binary to \
+     `shoal machine` with `--binary`";
 
 /// Installs `shoal` into `dir`, and beside it the binaries for servers with these `architectures`.
 pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
@@ -25,8 +26,8 @@ pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
     let dir = dir.map_or_else(usual_dir, |dir| Ok(std::path::absolute(dir)?))?;
     fs::create_dir_all(&dir).with_context(|| format!("failed to make `{}`", dir.display()))?;
     let has_page = web::build_if_possible();
-    // Everything is built before anything is replaced, so that a failure leaves programs that
-    // belong together.
+    // Build everything before replacing anything, so that a failed build leaves a consistent set of
+    // programs installed.
     let client = binaries::build(native, Profile::Release)?;
     let built =
         servers.iter().map(|server| Ok((*server, binaries::build(*server, Profile::Release)?)));
@@ -41,21 +42,25 @@ pub(crate) fn install(dir: Option<&str>, architectures: &[&str]) -> Result<()> {
             // The version does not change with each commit, so the new client would take this stale
             // server binary for one of its own build.
             fs::remove_file(&place)?;
-            println!("removed `{}`, which is of an earlier build", place.display());
+            println!("removed `{}`, which is from an earlier build", place.display());
         }
     }
     put(&client, &dir.join("shoal"), 0o755)?;
     advise_on_path(&dir);
     if !has_page {
-        println!("WARNING: it has no dashboard: install Node.js and npm, and run this again");
+        println!(
+            "WARNING: this build has no dashboard: install Node.js and npm, and run this command \
+             again"
+        );
     }
     if native.is_mac() && servers.is_empty() {
-        println!("WARNING: it has no binary to send to servers: {NO_DOCKER}");
+        println!("WARNING: this build has no binary to send to servers: {NO_DOCKER}");
     }
     Ok(())
 }
 
-/// The binaries to build besides the native one. A Mac's client can set up no server without one.
+/// Returns the server targets to build in addition to the native one. A client on a Mac needs a
+/// Linux binary to set up a server.
 fn servers(native: Target, architectures: &[&str]) -> Result<Vec<Target>> {
     if native.is_mac() && architectures.is_empty() {
         if !is_installed("docker") {
@@ -79,8 +84,8 @@ fn servers(native: Target, architectures: &[&str]) -> Result<Vec<Target>> {
     Ok(servers)
 }
 
-/// A directory of the user's, so that neither root is needed nor the binary of this machine's
-/// daemon is replaced.
+/// Returns the default install directory. It belongs to the user, so that root is not needed and
+/// the binary of this machine's daemon is not replaced.
 fn usual_dir() -> Result<PathBuf> {
     let home = std::env::home_dir().context("you have no home directory: specify `--dir DIR`")?;
     let cargo_home = std::env::var_os("CARGO_HOME").map_or(home.join(".cargo"), PathBuf::from);
@@ -94,8 +99,8 @@ fn path() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
 }
 
-/// Renames a copy. Linux refuses to overwrite a program that runs, and macOS kills one that was
-/// overwritten.
+/// Installs a binary by renaming a copy into place. Linux refuses to overwrite a running program,
+/// and macOS kills one that was overwritten.
 fn put(binary: &Path, place: &Path, mode: u32) -> Result<()> {
     let staged = place.with_file_name(".shoal.new");
     fs::copy(binary, &staged)
@@ -112,22 +117,31 @@ fn advise_on_path(dir: &Path) {
     match first {
         Some(first) if first.canonicalize().ok() == dir.join("shoal").canonicalize().ok() => {}
         Some(first) => {
-            println!("WARNING: your PATH has `{}` first. Remove it, or: {advice}", first.display());
+            println!(
+                "WARNING: `{}` comes first in your PATH. Remove it, or run: {advice}",
+                first.display()
+            );
         }
-        None => println!("WARNING: that directory is not in your PATH. Add it: {advice}"),
+        None => {
+            println!("WARNING: the installation directory is not in your PATH. Add it: {advice}")
+        }
     }
 }
 
-/// Becomes `shoal playground demo`, which then gets Ctrl-C and cleans up before the shell goes on.
+/// Replaces this process with `shoal playground demo`, so that the demo receives Ctrl-C and cleans
+/// up before the shell prompt returns.
 pub(crate) fn demo(flags: &[&str]) -> Result<()> {
     if cfg!(not(target_os = "linux")) {
-        bail!("the demo needs Linux. `cargo xtask install` builds the client for this computer");
+        bail!(
+            "the demo needs Linux. Run `cargo xtask install` to build the client for this computer"
+        );
     }
     require_namespaces()?;
     let has_page = web::build_if_possible();
     let mut demo = Command::new(quick_build()?);
     demo.args(["playground", "demo"]).current_dir(root());
-    // The dashboard is added only with a terminal, because otherwise nobody would end the demo.
+    // Add the dashboard only when run from a terminal, because the demo then keeps running until
+    // someone stops it.
     if has_page && std::io::stdin().is_terminal() && !flags.contains(&"--ui") {
         demo.arg("--ui");
     }

@@ -20,7 +20,8 @@ const RUSTFLAGS: &str = "-Cpasses=sancov-module \
 /// An input of at most 16 KiB may take 20 seconds, and the process 1 GiB.
 const LIMITS: [&str; 3] = ["-max_len=16384", "-timeout=20", "-rss_limit_mb=1024"];
 
-/// Runs each of `chosen`, or else every target, for `minutes`. A finding ends only its own target.
+/// Runs each of `chosen`, or else every target, for `minutes`. A finding stops only the target that
+/// produced it.
 pub(crate) fn fuzz(minutes: &str, chosen: &[&str]) -> Result<()> {
     let Ok(minutes @ 1..) = minutes.parse::<u16>() else {
         bail!("`{minutes}` is not a number of minutes: use `cargo xtask fuzz MINUTES [TARGET…]`");
@@ -39,7 +40,10 @@ pub(crate) fn fuzz(minutes: &str, chosen: &[&str]) -> Result<()> {
             findings += &format!("\n`{target}` failed: cargo xtask fuzz repeat {target} {input}");
         }
     }
-    ensure!(findings.is_empty(), "these commands repeat what the fuzzer found:{findings}");
+    ensure!(
+        findings.is_empty(),
+        "run these commands to reproduce the fuzzer's findings:{findings}"
+    );
     Ok(())
 }
 
@@ -54,7 +58,7 @@ pub(crate) fn repeat(target: &str, input: &str) -> Result<()> {
 
 struct Fuzzer {
     program: PathBuf,
-    /// Has a directory for each target, with its corpus and its latest finding.
+    /// Contains a directory for each target, with its corpus and its latest finding.
     dir: PathBuf,
 }
 
@@ -64,7 +68,8 @@ impl Fuzzer {
         let root = root().canonicalize()?;
         let package = root.join("tests/fuzz");
         let dir = root.join("target/fuzz");
-        // The product is fuzzed with the versions that it is built with.
+        // Copy the lock file, so that the product is fuzzed with the same dependency versions that
+        // it is built with.
         std::fs::copy(root.join("Cargo.lock"), package.join("Cargo.lock"))?;
         let mut build = cargo(&["build", "--manifest-path", "tests/fuzz/Cargo.toml"]);
         run(build.arg("--target-dir").arg(&dir).env("RUSTFLAGS", RUSTFLAGS))?;
@@ -87,8 +92,8 @@ impl Fuzzer {
         Ok(if chosen.is_empty() { &all } else { chosen }.iter().map(|it| it.to_string()).collect())
     }
 
-    /// The fuzzer can write only to its target's directory and to memory, so an archive that does
-    /// escape harms nothing.
+    /// Returns the sandboxed command for a target. The fuzzer can write only to the target's
+    /// directory and to memory, so an archive that escapes its destination harms nothing.
     fn command(&self, target: &str) -> Result<Command> {
         let dir = self.dir.join(target);
         std::fs::create_dir_all(dir.join("corpus"))?;

@@ -46,7 +46,8 @@ impl Origin {
         Ok(Some(Self { key, url }))
     }
 
-    /// Fails for a binary that could not download the others of its release.
+    /// Checks that `binary` was compiled with this URL and key, without which it could not download
+    /// the other binaries of its release.
     pub(crate) fn require_in(&self, binary: &Path) -> Result<()> {
         for text in [&self.key, &self.url] {
             let mut grep = Command::new("grep");

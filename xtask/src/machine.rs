@@ -1,4 +1,4 @@
-//! What this machine has: programs, Debian's packages, and root.
+//! Checks this machine's prerequisites: programs, Debian packages, and root.
 
 use crate::commands::run;
 use anyhow::{Context, Result, bail};
@@ -38,7 +38,7 @@ pub(crate) fn is_root() -> Result<bool> {
 
 pub(crate) fn require_root() -> Result<()> {
     if !is_root()? {
-        bail!("the tests make namespaces and mounts: run as root, or try `cargo xtask fast`");
+        bail!("the tests create namespaces and mounts: run as root, or try `cargo xtask fast`");
     }
     require_namespaces()
 }
@@ -48,8 +48,9 @@ pub(crate) fn require_namespaces() -> Result<()> {
     let probe = Command::new("unshare").args(["--net", "--mount", "true"]).output();
     if is_root()? && probe.is_ok_and(|output| !output.status.success()) {
         bail!(
-            "root can't create namespaces here, as in a container without privileges. Use a virtual \
-             machine or `docker run --privileged`. `cargo xtask fast` runs the tests that need none"
+            "root can't create namespaces here, as in a container without privileges. Use a \
+             virtual machine or `docker run --privileged`, or run `cargo xtask fast` for the \
+             tests that need no namespaces"
         );
     }
     Ok(())

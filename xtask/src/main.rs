@@ -127,8 +127,8 @@ usage: cargo xtask COMMAND
                    only a case on an emulated ARM machine; BINARY is a prebuilt `shoal` for ARM
 ";
 
-/// Debian packages that tests use as witnesses and peers, each with a program that tells whether it
-/// is there.
+/// Debian packages that the tests use as reference tools and peers, each with a file whose presence
+/// shows that it is installed.
 const PACKAGES: &[(&str, &str)] = &[
     ("docker-registry", "docker-registry"),
     ("bind9-dnsutils", "dig"),
@@ -178,7 +178,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("python3-psycopg", "/usr/lib/python3/dist-packages/psycopg"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
-/// What the machine of `guest` is made with, and what its backups need.
+/// The Debian packages that `guest` needs to create its virtual machine and to run backups in it.
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod"), ("restic", "restic")];
 /// The Debian packages that the tests of CI need in addition to `PACKAGES`.
@@ -189,7 +189,7 @@ const CI_PACKAGES: &[(&str, &str)] = &[
     ("vde2", "wirefilter"),
     ("ruby", "ruby"),
 ];
-/// What only the long tests need.
+/// The Debian packages that only the long tests need.
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
     ("php-cli", "php"),
@@ -212,13 +212,13 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("python3-etcd", "/usr/share/doc/python3-etcd"),
     ("etcd-client", "etcdctl"),
 ];
-/// What installs the libraries of `clients`.
+/// The Debian packages that are needed to install the libraries of `clients`.
 const CLIENT_PACKAGES: &[(&str, &str)] = &[VIRTUALENV_PACKAGE, ("npm", "npm")];
 const VIRTUALENV_PACKAGE: (&str, &str) = ("virtualenv", "virtualenv");
 /// Docker's client. One test script needs Debian's, even if another one is first in `PATH`.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
 
-/// The test scripts that `ci` runs with today's clients.
+/// The filter for the test scripts that `ci` runs with the current Docker clients.
 const EVERYDAY_SCENES: &str = "scenes::root_everyday_";
 
 /// Crates whose tests need neither root nor packages.
@@ -313,7 +313,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Installs what all tests need, and `further`.
+/// Installs the packages that all tests need, plus the packages in `further`.
 fn install_packages(further: &[(&str, &str)]) -> Result<()> {
     install(&[PACKAGES, &[DOCKER_PACKAGE], further].concat())
 }
@@ -415,7 +415,8 @@ fn ci_phases(phases: &mut Phases) -> Result<()> {
         let others = phases.time("tests", || run(suite.command(&Tests::of_ci())?.envs(witnesses)));
         scenes.and(others)
     };
-    // The tests often wait, and the lints take only the CPU time that they leave.
+    // Run the lints at idle priority, so that they use only the CPU time that the tests leave while
+    // they wait.
     let mut lints = Command::new("chrt");
     lints.args(["--idle", "0"]).arg(example("", "debug")?.with_file_name("xtask")).arg("check");
     let (tested, checked) =
@@ -473,10 +474,10 @@ fn endurance(numbers: &[&str]) -> Result<()> {
     lasting_test("endurance::root_hours_", &variables, numbers)
 }
 
-/// Runs a test that takes its length and other numbers from these variables.
+/// Runs a long test, passing its duration and other numbers in these environment variables.
 fn lasting_test(name: &str, variables: &[&str], numbers: &[&str]) -> Result<()> {
     if let Some(bad) = numbers.iter().find(|number| number.parse::<u64>().is_err()) {
-        bail!("`{bad}` is not a whole number: `cargo xtask` shows the usage");
+        bail!("`{bad}` is not a whole number: run `cargo xtask` to see the usage");
     }
     require_root()?;
     install_packages(&[])?;
@@ -578,7 +579,8 @@ fn workflows() -> Result<()> {
     std::fs::create_dir_all(root().join("target/workflows"))?;
     for name in ["github-production.yml", "github-preview.yml"] {
         let example = std::fs::read_to_string(root().join("examples/ci").join(name))?;
-        // actionlint reads the description of an action only if it is in this repository.
+        // Rewrite references to our action as a local path, because actionlint reads an action's
+        // description only if it is in this repository.
         let local = |line: &str| match line.split_once("OWNER/shoal/action@") {
             Some((start, _)) => format!("{start}./action\n"),
             None => format!("{line}\n"),

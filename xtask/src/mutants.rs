@@ -33,7 +33,7 @@ pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
         ]);
     }
     command.env("CARGO", cargo(&[]).get_program()).env("CARGO_INCREMENTAL", "1");
-    // A failure is all that counts here, so it need not be made smaller.
+    // Disable proptest's shrinking, because it only matters here whether a test fails.
     command.env("PROPTEST_MAX_SHRINK_ITERS", "0").current_dir(root());
     let status = without_package(&mut command).status().context("failed to run cargo-mutants")?;
     let has_results = status.code().is_some_and(|code| CODES_WITH_RESULTS.contains(&code));
@@ -46,7 +46,10 @@ pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
     let caught = listed("caught.txt")?.lines().count() + listed("timeout.txt")?.lines().count();
     let missed = listed("missed.txt")?;
     println!("\nthe tests caught {caught} mutants, and missed {}", missed.lines().count());
-    ensure!(missed.is_empty(), "each needs a test, or a reason in .cargo/mutants.toml:\n{missed}");
-    ensure!(caught > 0, "no mutant was tested: give it more minutes, or other flags");
+    ensure!(
+        missed.is_empty(),
+        "each missed mutant needs a test, or a reason in .cargo/mutants.toml:\n{missed}"
+    );
+    ensure!(caught > 0, "no mutant was tested: allow more minutes, or use other flags");
     Ok(())
 }

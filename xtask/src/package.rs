@@ -32,7 +32,10 @@ pub(crate) struct Release {
 /// Packs the `given` binaries, of which one must run on this machine. If none is given, it builds
 /// the binary for this machine.
 pub(crate) fn package(given: &[&str]) -> Result<()> {
-    ensure!(cfg!(target_os = "linux"), "packages are made on Debian: try `cargo xtask install`");
+    ensure!(
+        cfg!(target_os = "linux"),
+        "packages can only be built on Debian: try `cargo xtask install`"
+    );
     let origin = Origin::from_environment()?;
     let mut files: Vec<PathBuf> = given.iter().map(PathBuf::from).collect();
     if files.is_empty() {
@@ -43,7 +46,12 @@ pub(crate) fn package(given: &[&str]) -> Result<()> {
     for file in files {
         let target = target_of(&file)?;
         let is_new = found.iter().all(|(other, _)| *other != target);
-        ensure!(is_new, "`{}` is the second binary for {}", file.display(), target.triple());
+        ensure!(
+            is_new,
+            "`{}` is a second binary for {}; specify only one per platform",
+            file.display(),
+            target.triple()
+        );
         if let Some(origin) = &origin {
             origin.require_in(&file)?;
         }
@@ -58,7 +66,9 @@ pub(crate) fn package(given: &[&str]) -> Result<()> {
     }
     match origin {
         Some(origin) => origin.write_installers(&release.dir, &release.version, &archives)?,
-        None => println!("\nno install.sh and no formula: they need SHOAL_RELEASE_URL"),
+        None => println!(
+            "\nskipped install.sh and the Homebrew formula, because SHOAL_RELEASE_URL is not set"
+        ),
     }
     release.write_checksums()
 }
@@ -124,7 +134,8 @@ impl Release {
         Ok(Archive { target, file, digest })
     }
 
-    /// GitHub renames a file with `~` in its name, so the name has the version as Cargo writes it.
+    /// Returns the path of the .deb. Its name has the version as Cargo writes it, because GitHub
+    /// renames a file with `~` in its name.
     fn deb_path(&self, architecture: &str) -> PathBuf {
         self.dir.join(format!("shoal_{}_{architecture}.deb", self.version))
     }

@@ -18,7 +18,8 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
     ("openssl", "openssl"),
     ("curl", "curl"),
 ];
-/// From conda-forge: Debian has an old Caddy, and no Traefik.
+/// The proxies to compare with, and their versions. They come from conda-forge, because Debian has
+/// an old Caddy and no Traefik.
 const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
 
 /// Installs the third-party tools that the proxy's long tests use, and returns the paths of those

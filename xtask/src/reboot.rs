@@ -39,7 +39,8 @@ const TOOLS: &[(&str, &str)] = &[
     ("busybox-static", "busybox"),
     ("postgresql", "pg_ctlcluster"),
 ];
-/// What the guest has, beyond `apt`. Rented servers have the kernel for clouds.
+/// The packages that are installed in the guest in addition to `apt`. It uses the cloud kernel, as
+/// rented servers do.
 const GUEST_PACKAGES: &str =
     "linux-image-cloud-amd64,systemd-sysv,dbus,udev,kmod,apparmor,ufw,iproute2,procps,curl";
 /// Longest time for both boots, by this machine's clock.
@@ -48,7 +49,8 @@ const WALL_TIME_MAX: &str = "60m";
 const UNIT: &str = "[Unit]\nAfter=multi-user.target\n[Service]\nEnvironment=HOME=/root\n\
     WorkingDirectory=/opt/test\nExecStart=/bin/bash case.sh\nStandardOutput=tty\nTTYPath=/dev/ttyS0\n";
 const NETWORK: &str = "[Match]\nName=en*\n[Network]\nAddress=192.0.2.15/24\nGateway=192.0.2.2\n";
-/// Takes the place of `shoal` in `images.sh`, and keeps what the guest must pass to `shoal import`.
+/// A script that replaces `shoal` in `images.sh`, and records the arguments and input that the
+/// guest must pass to `shoal import`.
 const RECORDER: &str = "#!/bin/sh\nprintf '%s\\n' \"$@\" >\"$0.args\"\ncat >\"$0.tar\"\n";
 
 pub(crate) fn is_case(name: &str) -> bool {
@@ -70,7 +72,7 @@ pub(crate) fn run_case(name: &str, binary: &Path) -> Result<()> {
     outcome
 }
 
-/// The guest's files. They are kept between runs.
+/// Returns the guest's root file system, which is cached between runs.
 fn debian(dir: &Path) -> Result<PathBuf> {
     let done = dir.join("debian");
     let part = dir.join("debian.part");
@@ -128,7 +130,8 @@ fn boot(Case { name, memory, .. }: Case, debian: &Path, disk: &Path) -> Result<(
     let mut has_passed = false;
     for line in BufReader::new(console).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
-        // The firmware's escape sequences would clear the user's terminal.
+        // Strip control characters, because the firmware's escape sequences would clear the user's
+        // terminal.
         println!("{}", line.replace(char::is_control, ""));
         has_passed |= line.contains(&format!("guest: the {name} passed"));
     }

@@ -55,7 +55,8 @@ fn file(extension: &str) -> PathBuf {
     root().join("docs/reference/measurements").with_extension(extension)
 }
 
-/// Runs every benchmark once. A rival that is missing is an error, which leaves the page as it is.
+/// Runs every benchmark once. Fails if a product to compare with is missing, and then leaves the
+/// page unchanged.
 pub(crate) fn measure_and_write() -> Result<()> {
     for variable in ["SHOAL_BENCH_DOCKER", "SHOAL_BENCH_SWARM", "SHOAL_BENCH_SWARM_IMAGE"] {
         ensure!(
@@ -121,8 +122,11 @@ pub(crate) fn write() -> Result<()> {
     let notes = results.lines().filter_map(|line| Some(line.strip_prefix('#')?.trim()));
     let notes = notes.collect::<Vec<_>>().join("\n");
     let page = std::fs::read_to_string(file("md"))?;
-    let (before, rest) = page.split_once(BEGIN).context("the page lacks its first comment")?;
-    let (_, after) = rest.split_once(END).context("the page lacks its second comment")?;
+    let (before, rest) = page
+        .split_once(BEGIN)
+        .context("the page lacks the comment that starts the generated part")?;
+    let (_, after) =
+        rest.split_once(END).context("the page lacks the comment that ends the generated part")?;
     std::fs::write(file("md"), format!("{before}{BEGIN}\n{table}\n{notes}\n\n{END}{after}"))?;
     Ok(std::fs::write(file("svg"), chart(&bars)?)?)
 }

@@ -30,7 +30,9 @@ pub(crate) fn simulate(arguments: &[&str]) -> Result<()> {
         ),
         ["large", minutes] => search("new_seeds_find_nothing", minutes),
         [minutes] => search("new_schedules_find_nothing", minutes),
-        _ => bail!("`simulate` does not take these arguments: run `cargo xtask` to see its forms"),
+        _ => {
+            bail!("`simulate` does not accept these arguments: run `cargo xtask` to see the usage")
+        }
     }
 }
 
@@ -42,13 +44,17 @@ fn search(test: &str, minutes: &str) -> Result<()> {
     run_test(test, &[("SHOAL_MINUTES", minutes)])
 }
 
-/// A seed, or the absolute path of a file, because the test runs in another directory.
+/// Returns `name` if it is a seed. Otherwise returns the absolute path of the file, because the
+/// test runs in another directory.
 fn schedule(name: &str) -> Result<String> {
     if name.parse::<u64>().is_ok() {
         return Ok(name.to_owned());
     }
     let Ok(path) = std::fs::canonicalize(name) else {
-        bail!("`{name}` is neither a seed nor a file: use one that a failed search has printed");
+        bail!(
+            "`{name}` is neither a seed nor a file: use a seed or file that a failed search has \
+             printed"
+        );
     };
     Ok(path.display().to_string())
 }

@@ -18,7 +18,8 @@ pub(crate) fn measure(shoal: &str, dir: &str) -> Result<()> {
     let tool = |name, usual: &str| std::env::var(name).unwrap_or_else(|_| usual.to_owned());
     let docker = tool("SHOAL_DOCKER", "docker");
     let compose = tool("SHOAL_COMPOSE", "docker-compose");
-    // How many Docker's tool reads, how many of these Shoal reads, and how many its managers take.
+    // For each format: how many files Docker's tool parses, how many of those Shoal parses, and how
+    // many its managers accept.
     let mut counts = [("Swarm files", [0; 3]), ("Compose files", [0; 3])];
     for (file, text) in files(&std::fs::canonicalize(dir)?)? {
         let reads = |program: &str, words: &str| -> Result<bool> {
@@ -92,7 +93,8 @@ impl Shoal {
         Ok(command.env("SHOAL_HOST", &self.host).stdin(Stdio::from(input)).output()?)
     }
 
-    /// Why the file can't be deployed. A plan that only lacks the right nodes is no refusal.
+    /// Returns why Shoal refuses to deploy the file, if it does. A plan that only lacks suitable
+    /// nodes does not count as a refusal.
     fn refusal(&self, file: &Path) -> Result<Option<String>> {
         loop {
             let plan = self.run("stack deploy --plan --resolve-image never -c FILE s", file)?;

@@ -31,7 +31,7 @@ impl Tests {
         each.reduce(|one, other| one.or(&other)).unwrap_or_else(Self::all)
     }
 
-    /// The tests of the README's command: those in neither `ci` nor `long`.
+    /// The tests that the command in the README runs: those in neither `ci` nor `long`.
     pub(crate) fn everyday() -> Self {
         Self::of_ci().without(&Self::in_module("ci"))
     }

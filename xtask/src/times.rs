@@ -1,5 +1,5 @@
-//! Says where the time of a run has gone: to which phases, and to which tests. It also repeats why
-//! tests have failed.
+//! Reports how long each phase of a run and each of the slowest tests took, and repeats the
+//! messages of failed tests.
 
 use crate::commands::root;
 use std::time::Instant;
@@ -107,7 +107,8 @@ pub(crate) fn print_failures() {
     for element in reported_tests().iter().filter(|element| element.contains("<failure")) {
         println!("\nfailed: {}", attribute(element, "name").unwrap_or_default());
         let errors = element.split_once("<system-err>").unwrap_or_default().1;
-        // A test script that fails also prints a table of its tasks.
+        // Cut the message before the table of tasks that a failed test script prints, the
+        // backtrace, or the daemons' logs.
         let ends = ["\nID   ", "stack backtrace:", "--- log of ", "</system-err>"];
         let end = ends.iter().filter_map(|end| errors.find(end)).min().unwrap_or(errors.len());
         let lines: Vec<_> = errors[..end].trim().lines().collect();

@@ -99,8 +99,8 @@ impl Toolchain {
         if let Some(dir) = &self.other_rust {
             first_in_path.push(dir.join("cargo"));
             command.env("CARGO", dir.join("cargo")).env("RUSTC", dir.join("rustc"));
-            // With rustup's libraries in this path, the compiler would look for the source in
-            // rustup's directory.
+            // Unset the library path, because with rustup's libraries in it the compiler would look
+            // for the standard library's source in rustup's directory.
             command.env_remove("LD_LIBRARY_PATH");
             command.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std=std,panic_abort");
             command.env("CARGO_TARGET_DIR", self.target_dir()?);

@@ -31,7 +31,8 @@ pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
     from_go(name, package)
 }
 
-/// The path of a program of today's Pebble. Debian's has neither profiles nor advice on renewals.
+/// Returns the path of a program from a current Pebble. Debian's version supports neither profiles
+/// nor renewal information.
 pub(crate) fn pebble(name: &str) -> Result<PathBuf> {
     from_go(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
 }

@@ -32,8 +32,9 @@ fn build(commit: &str, patch: Option<&str>) -> Result<PathBuf> {
             let mut build = cargo(&["build", "--locked", "--target-dir", "target"]);
             if let Some(patch) = patch {
                 run(Command::new("git").args(["apply", patch]).current_dir(clone))?;
-                // This reuses other people's crates from the tests' build. Cargo keeps the clone's
-                // own crates apart, because their `.cargo/rustc.sh` has another path.
+                // Share the tests' build directory, to reuse its third-party crates. Cargo keeps
+                // the clone's own crates separate, because their `.cargo/rustc.sh` has another
+                // path.
                 build.args(QUICK_BUILD).env("CARGO_BUILD_BUILD_DIR", target_dir()?);
             }
             build.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
@@ -45,7 +46,7 @@ fn build(commit: &str, patch: Option<&str>) -> Result<PathBuf> {
 
 /// Runs `body` in a temporary clone at `commit`.
 pub(crate) fn in_clone<T>(commit: &str, body: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-    // Not below this checkout: cargo would apply its configuration twice.
+    // Clone outside of this checkout, because cargo would otherwise apply its configuration twice.
     let clone = std::env::temp_dir().join(format!("shoal-build-{}", std::process::id()));
     std::fs::create_dir(&clone)?;
     let git = || Command::new("git");

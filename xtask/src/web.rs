@@ -28,7 +28,8 @@ pub(crate) fn build_if_possible() -> bool {
     root().join(BUILT).exists()
 }
 
-/// Builds if a source is newer than the result. Each build makes cargo link `shoal` again.
+/// Builds the dashboard only if a source file is newer than the output, because each build makes
+/// cargo link `shoal` again.
 pub(crate) fn build_if_stale() -> Result<()> {
     if ![BUILT, "web/node_modules"].iter().all(|path| root().join(path).exists()) {
         return build();

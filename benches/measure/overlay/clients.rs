@@ -1,4 +1,4 @@
-//! Clients of a web server that count what fails.
+//! HTTP clients that put load on a web server and count failed requests.
 
 use super::place::Netns;
 use super::polite;
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// Clients of one kind at a time.
+/// The number of concurrent clients of each kind.
 const CLIENTS: usize = 8;
-/// How long each of them waits between two requests.
+/// How long each client waits between two requests.
 const PAUSE: Duration = Duration::from_millis(5);
-/// A request that takes longer has failed.
+/// The request timeout. A slower request counts as failed.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
-/// A request that takes longer has lost a packet.
+/// A request that takes longer than this is assumed to have lost a packet.
 pub(crate) const SLOW: Duration = Duration::from_millis(500);
 /// Maximum number of failures and slow requests reported in detail.
 const TOLD_MAX: usize = 5;
@@ -66,14 +66,15 @@ impl Tally {
 /// A server, and optionally the source address to connect from.
 pub(crate) type EntryPoint = (SocketAddr, Option<Ipv4Addr>);
 
-/// Clients at work.
+/// A group of running clients.
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Result<Tally>>,
 }
 
 impl Clients {
-    /// Lets clients in `place` ask the `servers` in turn.
+    /// Starts clients in the network namespace `place`, which send requests to the `servers` in
+    /// turn.
     pub(crate) fn start(place: &Netns, servers: Vec<EntryPoint>, habit: Habit) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
@@ -108,7 +109,7 @@ impl Clients {
         Self { stop, thread }
     }
 
-    /// Lets them finish their current requests.
+    /// Stops the clients after their current requests, and returns their results.
     pub(crate) fn finish(self) -> Result<Tally> {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.join();

@@ -1,4 +1,5 @@
-//! Networks across hosts: speed, updates under load, and how soon every node knows.
+//! Overlay network benchmarks: throughput, updates under load, and how fast a change reaches every
+//! node.
 
 mod clients;
 pub(crate) mod place;
@@ -27,7 +28,7 @@ use std::net::Ipv4Addr;
 const NETWORK: &str = "backend";
 /// A service in that network with one task on every node, which does nothing.
 const IDLE: &str = "idle";
-/// A host outside of the cluster has this number in its address.
+/// The last octet of the address of the client host, which is outside the cluster.
 const CLIENT_NUMBER: u8 = 200;
 const PARTS: [&str; 5] = ["traffic", "rolling", "requests", "routes", "tables"];
 
@@ -82,8 +83,8 @@ pub(crate) async fn prepare(hosts: &Hosts) -> Result<()> {
     idle_everywhere(&nodes?, IDLE, IMAGE, NETWORK, "vip").await
 }
 
-/// A service with one task in `network` on every node, which does nothing. The first node takes the
-/// request.
+/// Creates a service with one idle task in `network` on every node. The request is sent to the
+/// first node.
 async fn idle_everywhere(
     nodes: &[Api],
     name: &str,
@@ -109,7 +110,7 @@ async fn idle_everywhere(
     .await
 }
 
-/// The rival, if there is one: its nodes, and the image that they have.
+/// Returns the nodes of the Swarm to compare with, if there is one, and the image that they have.
 fn rival() -> Result<Option<(Vec<Api>, String)>> {
     let Ok(sockets) = std::env::var("SHOAL_BENCH_SWARM") else {
         return Ok(None);
@@ -119,7 +120,7 @@ fn rival() -> Result<Option<(Vec<Api>, String)>> {
     Ok(Some((sockets.split(',').map(Api::new).collect(), image)))
 }
 
-/// A host outside of the cluster.
+/// Returns the network namespace of a client host outside the cluster.
 async fn client_place(hosts: &mut Hosts) -> Result<Netns> {
     if hosts.host("client").is_err() {
         hosts.cluster.add_host("client", CLIENT_NUMBER).await?;
@@ -128,8 +129,8 @@ async fn client_place(hosts: &mut Hosts) -> Result<Netns> {
     Ok(Netns::of_process(pid))
 }
 
-/// The virtual IP of a service in its own network, which comes after that of the published
-/// ports.
+/// Returns a service's virtual IP in its own network. The API lists it last, after the virtual IP
+/// for published ports.
 fn virtual_address(service: &Value) -> Result<Ipv4Addr> {
     let addresses = list(&service["Endpoint"]["VirtualIPs"]);
     let last = addresses.last().context("no virtual IP")?;

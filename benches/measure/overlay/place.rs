@@ -1,4 +1,5 @@
-//! Where programs run: in the network of a host or of a container, of Shoal or of its rival.
+//! Runs programs in the network namespace of a host or a container, of Shoal or of the engine it is
+//! compared with.
 
 use crate::api::{Api, until};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -17,7 +18,7 @@ pub(crate) struct Netns {
     netns: PathBuf,
 }
 
-/// A container of a service, and its address in the network that is asked for.
+/// A container of a service, and its address in the requested network.
 #[derive(Debug, Clone)]
 pub(crate) struct Spot {
     pub(crate) place: Netns,
@@ -57,7 +58,8 @@ impl Netns {
         })
     }
 
-    /// The command that runs `argv` there; it ends with its handle.
+    /// Returns a command that runs `argv` in this namespace. The process is killed when its handle
+    /// is dropped.
     pub(crate) fn command(&self, argv: &[&str]) -> Command {
         let mut command = Command::new("nsenter");
         command
@@ -79,7 +81,7 @@ impl Netns {
         child.with_context(|| format!("failed to start {argv:?}"))
     }
 
-    /// A program's output, or an error if it fails.
+    /// Runs a program in this namespace. Returns its output, or an error if it fails.
     pub(crate) async fn run(&self, argv: &[&str]) -> Result<String> {
         let output = self.command(argv).output().await?;
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -88,7 +90,7 @@ impl Netns {
         Ok(stdout)
     }
 
-    /// Waits until a process listens at a TCP port there.
+    /// Waits until a process in this namespace listens on a TCP port.
     pub(crate) async fn wait_listener(&self, port: &str) -> Result<()> {
         let wanted = format!("sport = :{port}");
         until(&format!("port {port} is listened at"), async || {
@@ -98,7 +100,7 @@ impl Netns {
         .await
     }
 
-    /// Runs `work` on a thread of that network, with a runtime of its own.
+    /// Runs `work` on a new thread in this namespace, with a runtime of its own.
     pub(crate) fn thread<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce() -> Result<T> + Send + 'static,

@@ -1,6 +1,6 @@
-//! The web server under update: on its stop signal it takes what waits in its queue and then no
-//! more connections, answers the next request of each open one with `connection: close`, and ends
-//! when all are closed.
+//! The web server that the update benchmarks use. It shuts down gracefully: on its stop signal it
+//! accepts the queued connections and then no more, answers the next request on each open
+//! connection with `connection: close`, and exits when all are closed.
 
 use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
@@ -14,11 +14,11 @@ use tokio::task::JoinSet;
 pub(crate) const PORT: u16 = 8080;
 /// Longest request or answer.
 const MESSAGE_BYTES_MAX: usize = 4_096;
-/// How a request ends, which has no body.
+/// The last bytes of a request. Requests have no body.
 const REQUEST_END: &str = "\r\n\r\n";
 /// How every answer ends.
 const ANSWER_END: &str = "\r\n\r\nok\n";
-/// The queue of connections is empty when none came for this long.
+/// The accept queue counts as empty when no connection has arrived for this long.
 const QUEUE_REST: Duration = Duration::from_millis(20);
 /// How long an idle connection is kept open after the stop signal.
 const LINGER: Duration = Duration::from_secs(2);
@@ -49,13 +49,13 @@ pub(crate) async fn serve() -> Result<()> {
     Ok(())
 }
 
-/// Asks the server of this container; that is its health.
+/// The container's health check: sends one request to its own server.
 pub(crate) async fn check_health() -> Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", PORT)).await?;
     ask(&mut stream, true).await.map(drop)
 }
 
-/// One connection. The client classifies and counts how it ends.
+/// Serves one connection. Errors are only printed, because the client classifies and counts them.
 async fn visit(mut stream: TcpStream, mut stopping: watch::Receiver<bool>) {
     if let Err(error) = converse(&mut stream, &mut stopping).await {
         eprintln!("a connection was broken off: {error:#}");
@@ -80,8 +80,8 @@ async fn converse(stream: &mut TcpStream, stopping: &mut watch::Receiver<bool>) 
         stream.write_all(answer.as_bytes()).await?;
         if last {
             stream.shutdown().await?;
-            // Until the client has closed its side too: closing before that could cost it the
-            // answer.
+            // Keep reading until the client has closed its side too. Closing earlier could make the
+            // client lose the response.
             let mut rest = [0; 64];
             while stream.read(&mut rest).await? > 0 {}
             return Ok(());
@@ -90,13 +90,13 @@ async fn converse(stream: &mut TcpStream, stopping: &mut watch::Receiver<bool>) 
 }
 
 async fn lingered(stopping: &mut watch::Receiver<bool>) {
-    // The sender lives as long as the server.
+    // The channel is never closed during this wait, because the sender lives as long as the server.
     if stopping.wait_for(|stop| *stop).await.is_ok() {
         tokio::time::sleep(LINGER).await;
     }
 }
 
-/// A message up to its `end`; `None` at the end of the connection.
+/// Reads a message up to the terminator `end`. Returns `None` if the connection is closed.
 async fn read_to(stream: &mut TcpStream, end: &str) -> Result<Option<String>> {
     let mut message = Vec::new();
     while !message.ends_with(end.as_bytes()) {
@@ -112,7 +112,7 @@ async fn read_to(stream: &mut TcpStream, end: &str) -> Result<Option<String>> {
     Ok(Some(String::from_utf8(message)?))
 }
 
-/// One request; answers whether the server closes the connection.
+/// Sends one request, and returns whether the response has `connection: close`.
 pub(crate) async fn ask(stream: &mut TcpStream, last: bool) -> Result<bool> {
     let kind = if last { "close" } else { "keep-alive" };
     let request = format!("GET / HTTP/1.1\r\nhost: polite\r\nconnection: {kind}\r\n\r\n");

@@ -1,5 +1,5 @@
-//! The time from a changed line to the new answer, on one server: `shoal deploy`, and Docker's
-//! `build` and `service update`.
+//! Measures the time from a source change until clients get the new response, on one server.
+//! Compares `shoal deploy` with Docker's `build` and `service update`.
 //!
 //! Neither side gets a setting beyond an entry point for clients, which is a route or a published
 //! port. One client sends requests continuously, over plain HTTP, because Swarm has no proxy.
@@ -22,9 +22,9 @@ use tokio::net::TcpStream;
 
 /// Medians are of this many releases after one that is not counted.
 const TIMES: usize = 5;
-/// Between two requests of the client.
+/// The pause between two requests of the client.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A request that takes longer has failed.
+/// The request timeout. A slower request counts as failed.
 const REQUEST_MAX: Duration = Duration::from_secs(1);
 
 /// The server ends at its stop signal, so that nobody waits for a grace period.
@@ -39,12 +39,13 @@ const COMPOSE_FILE: &str = r#"services:
     build: .
     x-routes: ["shop.localhost:80,tls=off"]
 "#;
-/// Gets the socket, the directory and the number of the release. The port is the host's own:
-/// Swarm's mesh needs IPVS in the kernel. The client is the one that comes with Debian's `dockerd`,
-/// because a newer one needs a plugin for BuildKit.
+/// The script that releases a version on Swarm. Its arguments are the socket, the directory and the
+/// release number. It publishes the port in host mode, because Swarm's routing mesh needs IPVS in
+/// the kernel. It uses the client that comes with Debian's `dockerd`, because a newer client needs
+/// a plugin for BuildKit.
 const SWARM_RELEASE: &str = include_str!("swarm_release.sh");
 
-/// What the client has seen of one release.
+/// The client's results during one release.
 #[derive(Default)]
 struct Visits {
     first_new_answer: Option<Instant>,
@@ -52,8 +53,8 @@ struct Visits {
     failed: usize,
 }
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
-/// installed.
+/// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
+/// if `dockerd` is installed.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
     println!("min / median / max; one node; a request every {PAUSE:?}");
     for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
@@ -96,8 +97,8 @@ async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
     repeat(host, &directory, name, times, update).await
 }
 
-/// `release` gets the number of the release, of which 0 is the first, and returns when its commands
-/// have ended.
+/// Times a series of releases. `release` receives the release number, starting at 0, and returns
+/// when its commands have ended.
 async fn repeat(
     host: &Host,
     directory: &Path,
@@ -136,7 +137,8 @@ async fn repeat(
     record_time("changed line to new answer", name, answered.median())
 }
 
-/// Asks until the release is over and the answer has been `page`.
+/// Sends requests until `is_over` is set. Counts the failures, and records when a response first
+/// contains `page`.
 async fn visit(address: Ipv4Addr, page: &str, is_over: &AtomicBool) -> Result<Visits> {
     let mut visits = Visits::default();
     while !is_over.load(Ordering::Relaxed) {

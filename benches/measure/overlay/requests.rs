@@ -1,4 +1,4 @@
-//! Requests per second of a web server in a container, by every way to it.
+//! Measures the requests per second of a web server in a container, over each network path to it.
 
 use super::place::{Netns, Spot};
 use super::{IDLE, NETWORK, client_place, rival, virtual_address};
@@ -24,7 +24,7 @@ const SECONDS: &str = "5s";
 const HABITS: [(&str, &[&str]); 2] =
     [("keep-alive", &[]), ("a connection per request", &["-H", "connection: close"])];
 
-/// nginx in some network.
+/// An nginx server in a network namespace.
 pub(super) struct Server {
     _process: Child,
     _dir: TempDir,
@@ -49,8 +49,8 @@ impl Server {
         std::fs::write(&file, text)?;
         let process = place.start(&["nginx", "-c", &file.display().to_string()])?;
         place.wait_listener(&PORT.to_string()).await?;
-        // Leftovers of earlier connections would collide with new ones that come from the same port
-        // by another path.
+        // Disable `TIME_WAIT`, because those sockets would collide with new connections that come
+        // from the same port by another path.
         place.run(&["sysctl", "-qw", "net.ipv4.tcp_max_tw_buckets=0"]).await?;
         Ok(Self { _process: process, _dir: dir })
     }
@@ -131,7 +131,7 @@ pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
     Ok(())
 }
 
-/// Makes the service with its only task on the node `on`, which `worker` is the engine of.
+/// Creates the service with its only task on the node named `on`. `worker` is that node's API.
 async fn declare(
     api: &Api,
     worker: &Api,
@@ -157,8 +157,8 @@ async fn declare(
     Netns::of_service(worker, SERVICE, network).await
 }
 
-/// The rival: a port of the host, and from container to container. Its mesh needs IPVS in the
-/// kernel.
+/// Measures Swarm through a host-mode port, and from container to container. Its routing mesh is
+/// skipped, because it needs IPVS in the kernel.
 async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
     const NETWORK: &str = "bench-site";
     let [first, .., client, server] = nodes else {
@@ -185,7 +185,7 @@ async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
     first.remove_network(NETWORK).await
 }
 
-/// Where connections are tracked that lead to the server.
+/// The network namespaces whose conntrack tables track connections to the server.
 struct Trackers(Vec<Netns>);
 
 impl Trackers {
@@ -199,7 +199,7 @@ impl Trackers {
         Ok(())
     }
 
-    /// Connections that stay open, and a connection per request.
+    /// Runs `wrk` with keep-alive connections, and then with a new connection per request.
     async fn wrk(&self, name: &str, from: &Netns, to: Ipv4Addr, port: u16) -> Result<()> {
         let url = format!("http://{to}:{port}/");
         wait_for_answer(from, &url).await?;
@@ -229,7 +229,7 @@ pub(super) async fn wrk(from: &Netns, url: &str, options: &[&str], time: &str) -
     from.run(&[&argv[..], options, &[url]].concat()).await
 }
 
-/// A figure in the output of `wrk`.
+/// Returns the text after the label `word` in the output of `wrk`, or `?` if the label is missing.
 pub(super) fn after<'a>(said: &'a str, word: &str) -> &'a str {
     said.lines().find_map(|line| line.trim().strip_prefix(word)).map_or("?", str::trim)
 }

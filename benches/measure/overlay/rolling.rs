@@ -22,9 +22,9 @@ const REPLICAS: usize = 10;
 const PARALLELISM: usize = 2;
 /// Default number of updates.
 const TIMES: usize = 10;
-/// Last numbers of the clients' addresses, one for each node.
+/// The last octets of the clients' addresses, one for each node.
 const CLIENT_ADDRESSES: std::ops::Range<u8> = 201..206;
-/// Load before and after the update.
+/// How long the load runs before and after the update.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// The clients, with their origins and destinations.
@@ -172,7 +172,7 @@ async fn served_crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<
 async fn crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<Crowd>> {
     let state = &hosts.cluster.state;
     let nodes = state.hosts.iter().filter(|host| host.name != "client");
-    // Every entry point is used by a client with an address of its own, as different clients are.
+    // Use a different source address for each entry point, as separate real clients would.
     let mut entry_points: Vec<EntryPoint> = Vec::new();
     for (host, number) in nodes.zip(CLIENT_ADDRESSES) {
         let mut octets = host.address.octets();
@@ -227,7 +227,7 @@ impl Crowd {
     }
 }
 
-/// Waits until all tasks run that were made for this round.
+/// Waits until all tasks of this round's update are running.
 async fn wait_for_round(api: &Api, round: usize) -> Result<()> {
     let env = format!("ROUND={round}");
     until(&format!("all tasks are of round {round}"), async || {

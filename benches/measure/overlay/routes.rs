@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use serde_json::json;
 
 const ENTRANCE: &str = "manager1";
-/// The name of a service, what it stands for, and the nodes of its tasks.
+/// The task layouts to measure: a service name, a description, and the nodes that run its tasks.
 const LAYOUTS: [(&str, &str, &[&str]); 3] = [
     ("near", "one task, on the proxy's node", &[ENTRANCE]),
     ("far", "two tasks, on other nodes", &["worker1", "worker2"]),

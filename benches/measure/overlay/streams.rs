@@ -1,4 +1,4 @@
-//! TCP and UDP streams, and round trips, between two places.
+//! Measures TCP and UDP throughput, and round-trip time, between two network namespaces.
 
 use super::place::Netns;
 use crate::pairs::compare;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 /// Length of one stream.
 const SECONDS: u32 = 5;
-/// Length of a stream that is not counted.
+/// The duration of the warm-up stream, which is not counted.
 const WARM_UP_SECONDS: u32 = 1;
 const ROUND_TRIPS: usize = 5_000;
-/// A lost datagram ends the measurement of round trips.
+/// The timeout for an echo. A lost datagram ends the round-trip measurement.
 const ECHO_MAX: Duration = Duration::from_secs(2);
 /// The clock ticks per second in `/proc/stat`, on every architecture that Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -27,7 +27,7 @@ pub(super) struct Way {
     pub(super) address: Ipv4Addr,
 }
 
-/// One stream, or several together.
+/// The result of one stream, or of several streams together.
 struct Outcome {
     bits_per_second: f64,
     retransmits: u64,
@@ -64,7 +64,7 @@ impl Way {
         Ok(())
     }
 
-    /// Compares two ways by the time that a gigabit takes, in streams of a second.
+    /// Compares two network paths by the time to transfer a gigabit, using one-second streams.
     pub(super) async fn in_turn(both: [Self; 2], pairs: usize) -> Result<()> {
         for (kind, options) in KINDS {
             compare([format!("1 Gbit, {kind}")], pairs, async |side, _| {
@@ -101,7 +101,7 @@ impl Way {
         })
     }
 
-    /// Median and 99th percentile of small datagrams there and back.
+    /// Returns the median and 99th percentile of the round-trip time of small datagrams.
     async fn round_trips(&self) -> Result<(Duration, Duration)> {
         let (ready, port) = std::sync::mpsc::channel();
         let server = self.server.thread(async move || {

@@ -1,5 +1,5 @@
-//! How soon every node knows a new task, and what a network across hosts adds to the start of a
-//! container.
+//! Measures how soon every node can resolve a new task, and how much an overlay network adds to a
+//! container's start time.
 
 use super::place::Netns;
 use super::{IDLE, NETWORK};
@@ -14,13 +14,14 @@ use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
 
 const SERVICE: &str = "grow";
-/// New tasks, one after the other; with more the answers would not fit into a datagram.
+/// The number of tasks that are added one after the other. With more, the DNS response would not
+/// fit into a datagram.
 const TIMES: usize = 20;
-/// Containers of each kind.
+/// The number of container starts that are timed for each kind of network.
 const STARTS: usize = 40;
-/// Time between two questions to a resolver.
+/// The interval between two DNS queries.
 const ASK_PERIOD: Duration = Duration::from_millis(1);
-/// Longest time until a task is known.
+/// The longest wait for a new task to appear in DNS.
 const KNOWN_MAX: Duration = Duration::from_secs(20);
 /// The longest wait for a resolver's answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -30,7 +31,7 @@ pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
     attachment(&hosts.api("worker1")?).await
 }
 
-/// Compares the time until the last node knows a new task.
+/// Compares the time until the last node can resolve a new task.
 pub(super) async fn in_turn([one, other]: [&Hosts; 2], pairs: usize) -> Result<()> {
     let both = [Growing::start(one).await?, Growing::start(other).await?];
     let label = "`svc scale`, to the new task's name on all nodes".to_owned();
@@ -44,7 +45,7 @@ pub(super) async fn in_turn([one, other]: [&Hosts; 2], pairs: usize) -> Result<(
     Ok(())
 }
 
-/// A service, and a container on every node that asks for its tasks.
+/// A service that is scaled up, and a container on every node that looks up its tasks in DNS.
 struct Growing {
     api: Api,
     places: Vec<Netns>,
@@ -63,8 +64,8 @@ impl Growing {
         Ok(Self { api, places })
     }
 
-    /// Adds task number `count`. Returns the times until it is shown as running, and known on the
-    /// first and last node.
+    /// Scales the service to `count` tasks. Returns the times until the new task is reported as
+    /// running, until the first node resolves it, and until the last node does.
     async fn grow(&self, count: usize) -> Result<[Duration; 3]> {
         let Self { api, places } = self;
         let watchers: Vec<_> =
@@ -91,7 +92,7 @@ impl Growing {
     }
 }
 
-/// From the request for one more task to its name on every node.
+/// Measures the time from a request for one more task until every node resolves that task.
 async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
     let growing = Growing::start(hosts).await?;
     let mut all = [const { Series::new() }; 3];
@@ -114,7 +115,7 @@ async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
     api.remove_service(SERVICE).await
 }
 
-/// Waits until the resolver of this network has `count` tasks.
+/// Waits until the resolver in this network namespace returns `count` tasks.
 async fn known(count: usize) -> Result<Instant> {
     let socket = UdpSocket::bind("0.0.0.0:0").await?;
     socket.connect("127.0.0.11:53").await?;
@@ -145,7 +146,8 @@ async fn answers(socket: &UdpSocket) -> Result<usize> {
     Ok(usize::from(u16::from_be_bytes([answer[6], answer[7]])))
 }
 
-/// The start of containers that are made already, in different networks in turn.
+/// Times the start of newly created containers, alternating between no network, the bridge and the
+/// overlay.
 async fn attachment(api: &Api) -> Result<()> {
     let networks = ["none", "bridge", NETWORK];
     let mut series = [const { (Series::new(), Series::new()) }; 3];
@@ -167,7 +169,7 @@ async fn attachment(api: &Api) -> Result<()> {
             let start = begin.elapsed();
             let path = format!("/containers/{id}?force=1");
             api.call(Method::DELETE, &path, &Value::Null).await?;
-            // The first one warms up.
+            // The first round is a warm-up and is not counted.
             if round > 0 {
                 created.push(create);
                 started.push(start);

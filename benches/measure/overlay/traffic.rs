@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 /// How long the cipher is measured for.
 const CIPHER_TIME: Duration = Duration::from_secs(1);
-/// Packet of the mesh's MTU, and a batch of them.
+/// The buffer sizes to encrypt: one packet of the mesh's MTU, and a batch of packets.
 const CIPHER_BYTES: [usize; 2] = [1_420, 65_536];
-/// Offloads of a device that make large packets of small ones and the other way round.
+/// The device offloads that merge small packets into large ones, or split large ones.
 const OFFLOADS: [&str; 5] = ["tso", "gso", "gro", "tx-udp-segmentation", "rx-gro-list"];
 
 pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
@@ -65,7 +65,7 @@ fn cipher(bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// From host to host.
+/// Returns the direct path between two hosts.
 fn raw(hosts: &Hosts) -> Result<Way> {
     let place = |name| -> Result<Netns> {
         let pid = hosts.host(name)?.init_pid.context("a host without init")?;
@@ -79,7 +79,7 @@ fn raw(hosts: &Hosts) -> Result<Way> {
     })
 }
 
-/// From container to container.
+/// Returns the path between two containers on Shoal's overlay.
 async fn ours(hosts: &Hosts, name: &str) -> Result<Way> {
     between(&[hosts.api("worker1")?, hosts.api("worker2")?], name, IDLE, NETWORK).await
 }
@@ -109,7 +109,7 @@ async fn set_offloads(hosts: &Hosts, to: &str) -> Result<()> {
             names.filter(|link| *link == "eth0" || link.starts_with('s') && link.ends_with('w'))
         {
             for offload in OFFLOADS {
-                // Not every kind of device has all of them.
+                // Ignore errors, because not every kind of device supports every offload.
                 drop(host.run(&["ethtool", "-K", link, offload, to]).await);
             }
         }
@@ -117,7 +117,8 @@ async fn set_offloads(hosts: &Hosts, to: &str) -> Result<()> {
     Ok(())
 }
 
-/// The rival's overlay. With encryption it depends on the kernel whether anything gets through.
+/// Measures Swarm's overlay. With encryption, whether any traffic gets through depends on the
+/// kernel.
 async fn swarm(nodes: &[Api], image: &str, encrypted: bool) -> Result<()> {
     let name = if encrypted { "bench-encrypted" } else { "bench-plain" };
     let [first, .., client, server] = nodes else {

@@ -20,21 +20,21 @@ use tokio::net::{TcpStream, UdpSocket};
 
 const SERVICE: &str = "polite";
 const IMAGE: &str = "polite:latest";
-/// Swarm asks the image's registry before every task. This one refuses at once, so no time-out
-/// counts against it.
+/// The image name for Swarm, which queries the registry before every task. This registry address
+/// refuses connections immediately, so Swarm's times include no timeout.
 const SWARM_IMAGE: &str = "127.0.0.1:5000/polite:latest";
 const HOSTS: u8 = 3;
 const BATCHES: usize = 5;
 const CLIENTS: usize = 4;
-/// Between two requests of a client.
+/// The pause between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A request that takes longer has failed.
+/// The request timeout. A slower request counts as failed.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
-/// Between two looks at all tasks.
+/// The interval at which the tasks are polled.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
-/// `part` is `shoal`, `swarm`, or both if there is none. Swarm is measured if `dockerd` is
-/// installed.
+/// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
+/// if `dockerd` is installed.
 pub(crate) async fn measure(part: Option<&str>, replicas: Option<usize>) -> Result<()> {
     for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
     {
@@ -76,8 +76,8 @@ async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()
     Ok(())
 }
 
-/// Swarm does not wait for `Monitor` between batches, and Shoal does. A short one makes them do the
-/// same.
+/// Returns the service spec. `Monitor` is short so that both orchestrators behave alike: Shoal
+/// waits for it between batches, and Swarm does not.
 fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
     json!({
         "Name": name,
@@ -129,7 +129,8 @@ async fn update(api: &Api, place: &Netns, replicas: usize) -> Result<(Duration, 
     Ok((took, format!("{took:.1?}, {} of {} requests failed{first}", failed.len(), outcomes.len())))
 }
 
-/// Asks the container's resolver, and then the last address of its answer.
+/// Resolves the service with the container's DNS server, and sends a request to the last address
+/// returned.
 async fn request() -> Result<()> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     let header = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, SERVICE.len() as u8];

@@ -1,5 +1,5 @@
-//! The rival in userspace: Debian's wireguard-go between the same two hosts, with a network
-//! namespace behind each host in the place of a container.
+//! A userspace WireGuard to compare with: Debian's wireguard-go between the same two hosts, with a
+//! network namespace behind each host in place of a container.
 
 use super::place::Netns;
 use super::streams::Way;
@@ -14,7 +14,7 @@ const HOSTS: [&str; 2] = ["worker1", "worker2"];
 const MTU: &str = "1420";
 const PORT: &str = "51871";
 
-/// Both ends. Everything is removed with it.
+/// Both ends of the tunnel. Dropping this value removes everything.
 pub(super) struct WireguardGo {
     ends: Vec<End>,
 }

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 /// The disturbances that a search allows, in any order and at any step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Bounds {
-    /// Every combination with these counts or lower ones.
+    /// Every combination of disturbances that stays within these counts.
     Counts {
         total: usize,
         operations: usize,
@@ -17,7 +17,7 @@ pub enum Bounds {
         /// multiplies the states by about 30, and any other fault by about 5.
         node_outages: usize,
     },
-    /// These, or some of them.
+    /// Only the listed disturbances, or a subset of them.
     Only(Vec<Disturbance>),
 }
 
@@ -38,7 +38,8 @@ impl Bounds {
         }
     }
 
-    /// A state's fingerprint, together with what may still happen after these disturbances.
+    /// Returns a key that combines a state's fingerprint with the disturbances that are still
+    /// allowed after `disturbances`.
     pub(crate) fn key(&self, fingerprint: u64, disturbances: &[Disturbance]) -> u64 {
         if !self.allow_more(disturbances) {
             return fingerprint;
@@ -51,7 +52,8 @@ impl Bounds {
         hasher.finish()
     }
 
-    /// What is left of each of the counts. `None` if one is exceeded.
+    /// Returns how much of each count remains after `disturbances`, or `None` if a count is
+    /// exceeded.
     fn remainder(&self, disturbances: &[Disturbance]) -> Option<[usize; 4]> {
         let Self::Counts { total, operations, faults, node_outages } = *self else { return None };
         let from = |first| disturbances.iter().filter(|it| **it >= first).count();

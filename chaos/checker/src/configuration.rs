@@ -34,11 +34,11 @@ pub struct Configuration {
     pub parallelism: u64,
     pub has_delay: bool,
     pub failure_action: FailureAction,
-    /// The service has a readiness probe. One with a volume has it anyway, because the port of its
-    /// route is not awaited.
+    /// Whether the service has a readiness probe. A service with a volume always gets one, because
+    /// Shoal does not wait for the port of its route.
     pub has_probe: bool,
-    /// The service has `--replica-group off`, and is still held to the guarantee for groups. The
-    /// checker's own tests need a counterexample.
+    /// Whether the service has `--replica-group off` but is still checked against the guarantee for
+    /// replica groups. This gives the checker's own tests a counterexample.
     pub is_ungrouped: bool,
 }
 
@@ -110,13 +110,15 @@ impl Configuration {
         (it.to_string() == name || it.listed_name() == name).then_some(it)
     }
 
-    /// Whether fencing or a volume makes the service stop first, whatever its order.
+    /// Whether fencing or a volume forces stop-first updates, regardless of the configured update
+    /// order.
     pub(crate) const fn ignores_order(&self) -> bool {
         self.is_fenced || self.has_volume
     }
 
-    /// The name in the list of expected counterexamples. It leaves out an order that must make no
-    /// difference, so both orders are held to the same rows.
+    /// Returns the configuration's name in the list of expected counterexamples. If the update
+    /// order must make no difference, the name omits it, so that both orders are checked against
+    /// the same rows.
     pub(crate) fn listed_name(&self) -> String {
         let name = self.to_string();
         let rest = name.split_once('/').filter(|_| self.ignores_order());

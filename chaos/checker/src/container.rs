@@ -1,5 +1,6 @@
-//! The containers of the checker: a program that follows its [`Behavior`], under a shim that
-//! enforces the fencing deadline. Times are seconds of the run.
+//! The model checker's simulated containers. Each has a program that follows its [`Behavior`],
+//! under a shim that enforces the fencing deadline. Times are in seconds since the start of the
+//! run.
 
 use crate::time::whole_seconds;
 use shoal_agent::runtime::{ContainerPhase, Exit, Running};
@@ -8,13 +9,14 @@ use shoal_model::primitives::fencing;
 use shoal_model::{ContainerId, Timestamp};
 use std::time::Duration;
 
-/// From a program's start until it serves.
+/// The seconds from a program's start until it serves requests.
 pub(crate) const START_S: u64 = 1;
 
-/// From the start of a version that crashes until its exit. That is within the monitor window.
+/// The seconds from the start of a crashing version until it exits. This is within the monitor
+/// window.
 pub(crate) const CRASH_S: u64 = 3;
 
-/// From the start of a job's program until it has done its work.
+/// The seconds that a job's program takes to finish.
 pub(crate) const JOB_S: u64 = 10;
 
 /// The service's stop grace period. Every program ignores its stop signal, and is killed then.
@@ -87,7 +89,7 @@ pub(crate) enum Request {
     EndsAt(u64),
 }
 
-/// What a program has done when its time came.
+/// An event that a program produces when one of its timers expires.
 #[derive(Debug, Clone)]
 pub(crate) enum Event {
     Serves,
@@ -109,7 +111,7 @@ impl Container {
         }
     }
 
-    /// The container as a new daemon finds it.
+    /// Returns the container's phase, as a restarted daemon would find it.
     pub(crate) fn phase(&self) -> ContainerPhase {
         match &self.state {
             ContainerState::Created => ContainerPhase::Created,
@@ -148,8 +150,8 @@ impl Program {
         }
     }
 
-    /// The next time at which [`Self::advance`] changes anything. `is_renewed`: the fencing
-    /// deadline keeps moving.
+    /// Returns the next time at which [`Self::advance`] changes anything. `is_renewed` means that
+    /// the lease keeps being renewed, which postpones the fencing deadline.
     pub(crate) fn next_event(&self, is_renewed: bool) -> Option<u64> {
         let fence = self.fence.and_then(|fence| match fence.signal_at {
             Some(_) if is_renewed => None,

@@ -1,4 +1,5 @@
-//! The user's operations, the faults, and their ends. Operations go through the leader's own rules.
+//! Applies the user's operations, injects faults, and ends them. Operations go through the real
+//! leader's request handling.
 
 use crate::container;
 use crate::leader::{Ids, Loop};
@@ -20,7 +21,8 @@ use std::rc::Rc;
 pub(crate) const SLOW_HEARTBEAT_S: u64 = 5;
 
 impl World {
-    /// The operations and faults that can happen now. The loops must have planned.
+    /// Returns the operations and faults that are possible in this state. The control loops must
+    /// have planned for it.
     pub(crate) fn disturbing_steps(&self) -> Vec<Step> {
         let operations = self.operations().into_iter().map(Step::Operation);
         operations.chain(self.faults().into_iter().map(Step::Fault)).collect()
@@ -77,7 +79,8 @@ impl World {
                 continue;
             }
             all.extend((!worker.is_cut_off).then_some(Fault::Cut(index)));
-            // Only a task that starts beside another depends on the mark.
+            // Break the mesh only for a start-first service, because no other task depends on
+            // whether its node is marked unreachable.
             let may_break = self.leader.is_some()
                 && self.service().starts_first()
                 && node.is_some_and(|node| !node.is_unreachable);
@@ -86,7 +89,9 @@ impl World {
             all.extend((worker.daemon == Daemon::Running).then_some(Fault::KillDaemon(index)));
             if self.has_session(index) && worker.late_report.is_none() {
                 let is_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
-                // A hold is confirmed only after the assignments, as a heartbeat is.
+                // Allow a planned daemon stop only in a synced session. As with a heartbeat, the
+                // restart announcement (a hold) is confirmed only after the assignments are
+                // delivered.
                 let session = self.dispatcher().and_then(|it| it.sessions[index].as_ref());
                 let is_synced = session.is_some_and(|session| session.is_synced);
                 all.extend((is_ready && is_synced).then_some(Fault::StopDaemon(index)));
@@ -96,7 +101,7 @@ impl World {
         all
     }
 
-    /// The ends of the faults that last.
+    /// Returns the steps that would end an active fault.
     pub(crate) fn recoveries(&self) -> Vec<Recovery> {
         let mut all = Vec::from_iter(self.leader.is_none().then_some(Recovery::Elect));
         for (index, worker) in self.workers.iter().enumerate() {
@@ -123,7 +128,7 @@ impl World {
         }
     }
 
-    /// The version that an update brings now.
+    /// Returns the version that the next update would deploy.
     pub(crate) fn next_version(&self, behavior: Behavior) -> Version {
         let earlier = self.disturbances.iter().filter(|it| **it <= Disturbance::UnreadyUpdate);
         Version { number: earlier.count() as u64 + 2, behavior }
@@ -177,7 +182,8 @@ impl World {
             }
             Operation::SlowHeartbeats => {
                 let mut cluster = Cluster::clone(state.cluster().expect("the store has a cluster"));
-                // The API raises the lease and the node timeout with the period.
+                // Like the real API, raise the lease and the node timeout along with the heartbeat
+                // period.
                 let period_ms = SLOW_HEARTBEAT_S * 1_000;
                 let spec = ClusterSpec {
                     heartbeat_period_ms: period_ms,
@@ -238,8 +244,8 @@ impl World {
         self.commit(vec![StoreAction::Update(Object::Node(Box::new(node)))]);
     }
 
-    /// Ends a fault. A worker calls the leader in the same step: the leader can't tell a worker
-    /// that has recovered and not called yet from one that recovers later.
+    /// Ends a fault. The worker reconnects in the same step, because the leader can't distinguish a
+    /// recovered worker that has not reconnected yet from one that recovers later.
     pub(crate) fn recover(&mut self, recovery: Recovery, violations: &mut Vec<Violation>) {
         let time = self.time();
         let index = match recovery {

@@ -17,7 +17,7 @@ pub struct Difference {
     pub kind: DifferenceKind,
 }
 
-/// Which side has the counterexample.
+/// Whether a counterexample was found but not listed, or listed but not found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DifferenceKind {
     /// A search has found it, and it is not listed.
@@ -59,7 +59,8 @@ pub fn counterexample(configuration: Configuration, finding: &Finding) -> Option
     Some(narrate(configuration, &steps, finding.guarantee))
 }
 
-/// The listed counterexamples of all configurations. Those of the other tests are left out.
+/// Returns the expected counterexamples of all checker configurations. Rows that belong to other
+/// test suites are skipped.
 pub(crate) fn listed() -> Vec<(Configuration, Finding)> {
     let rows = expected::all().iter().cloned();
     rows.flat_map(|Counterexample { guarantee, causes, configurations }| {
@@ -69,7 +70,8 @@ pub(crate) fn listed() -> Vec<(Configuration, Finding)> {
     .collect()
 }
 
-/// Where a search disagrees with the rows that are within its bounds.
+/// Returns the differences between a search's findings and the expected counterexamples within its
+/// bounds.
 pub(crate) fn of_search(
     listed: &[(Configuration, Finding)],
     (configuration, bounds): (Configuration, &Bounds),
@@ -79,7 +81,8 @@ pub(crate) fn of_search(
     let own =
         listed.iter().filter(|(it, row)| bounds.allow(&row.causes) && it.listed_name() == name);
     let own = Vec::from_iter(own.map(|(_, row)| row));
-    // A search that was cut short may have found a listed violation only by a longer way.
+    // A search that was cut short may have found a listed violation only with additional causes, so
+    // accept a superset of the listed causes.
     let is_listed = |found: &Finding| {
         own.iter().any(|row| {
             *row == found

@@ -41,7 +41,7 @@ impl Hasher for Bytes {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Nearly all numbers of a state are small.
+    /// Writes a small number as one byte, because nearly all numbers in a state are small.
     fn write_u64(&mut self, number: u64) {
         match u8::try_from(number) {
             Ok(small) if small < u8::MAX => self.0.push(small),
@@ -68,8 +68,8 @@ struct Fingerprint<'a> {
 }
 
 impl World {
-    /// A hash of all that decides about the future of this state, apart from which disturbances are
-    /// still allowed.
+    /// Returns a hash of everything that determines this state's future, except which disturbances
+    /// are still allowed.
     pub(crate) fn fingerprint(&self) -> u64 {
         let bytes = Bytes(Vec::with_capacity(512));
         let mut print = Fingerprint { world: self, tasks: relevant_tasks(self), bytes };
@@ -93,7 +93,8 @@ impl World {
     }
 }
 
-/// Leaves out the tasks that have ended, and that the rules read no more.
+/// Returns the tasks that can still affect a decision, omitting ended tasks that the rules don't
+/// read any more.
 fn relevant_tasks(world: &World) -> Vec<&Task> {
     let (state, service) = (&world.store, world.service());
     let update =
@@ -131,7 +132,7 @@ impl Fingerprint<'_> {
         value.hash(&mut self.bytes);
     }
 
-    /// Stands for a task's id.
+    /// Returns a task's index, which the fingerprint uses instead of its id.
     fn index_of(&self, id: TaskId) -> Option<usize> {
         self.tasks.iter().position(|task| task.id == id)
     }
@@ -416,7 +417,8 @@ impl Fingerprint<'_> {
             assignment.status.state.is_terminal(),
         ));
         self.status(status, assignment.monitor_ns.is_some());
-        // A new daemon begins to count anew.
+        // Hash the time served only while a daemon runs, because a restarted daemon counts it from
+        // zero again.
         if has_daemon && local.next_proof(assignment).is_some() {
             self.add(served_since.map(|since| (time.instant() - since).as_secs()));
         }

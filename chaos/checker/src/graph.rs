@@ -1,5 +1,5 @@
-//! The states that a search has reached and the steps between them, and what follows from that
-//! graph: which states last for ever, and the smallest causes of each violation.
+//! The graph of the states and steps that a search has reached. It is used to find the states that
+//! can last forever, and the minimal causes of each violation.
 
 use shoal_guarantees::expected::includes;
 use shoal_guarantees::{Disturbance, Guarantee, Violation};
@@ -36,7 +36,8 @@ pub(crate) struct Edge {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Vertex {
-    /// Its part of [`Graph::edges`]. Empty until the state has been expanded.
+    /// The range of this state's outgoing edges in [`Graph::edges`]. Empty until the state has been
+    /// expanded.
     pub(crate) edges: Range<u32>,
     /// Set if all faults have ended: the guarantees that are broken if the state lasts.
     pub(crate) settled: Option<Guarantees>,
@@ -46,7 +47,7 @@ pub(crate) struct Vertex {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     pub guarantee: Guarantee,
-    /// Sorted.
+    /// The disturbances, sorted.
     pub causes: Vec<Disturbance>,
 }
 
@@ -63,7 +64,7 @@ impl Graph {
         &self.edges[start as usize..end as usize]
     }
 
-    /// For each state, the guarantees that it breaks by lasting.
+    /// Returns, for each state, the guarantees that are broken because the state can last forever.
     ///
     /// Once all faults have ended, every run without a further disturbance ends in a cycle: a state
     /// in which only time passes, or a loop such as a crash loop. Removing the states that no step
@@ -90,7 +91,7 @@ impl Graph {
             .collect()
     }
 
-    /// All violations, each with every set of causes from which none can be left out.
+    /// Returns all violations, each with every minimal set of causes.
     ///
     /// A state does not record which disturbances have led to it, so that the search can merge more
     /// states. This walks the graph once for each set of disturbances, the smaller sets first.

@@ -1,4 +1,5 @@
-//! The leader's memory: its own loops, drain gate and record of heartbeats.
+//! The leader's in-memory state: its control loops, the gate that delays stops for connection
+//! draining, and its record of heartbeats.
 
 use crate::time::{Time, whole_seconds};
 use shoal_manager::Reconciler;
@@ -16,8 +17,8 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A loop's alarm that is further away than this is ignored, such as that for orphaning the tasks
-/// of a node after a day.
+/// A control loop's timer is ignored if it is further away than this. An example is the timer that
+/// orphans a node's tasks after a day.
 const HORIZON: Duration = Duration::from_secs(3_600);
 
 /// One of the leader's control loops.
@@ -32,12 +33,12 @@ impl Loop {
     pub(crate) const ALL: [Self; 3] = [Self::Orchestrator, Self::Scheduler, Self::Reaper];
 }
 
-/// What one term of a leader remembers about the nodes.
+/// The leader's state about the nodes, which lasts for one term.
 #[derive(Debug, Clone)]
 pub(crate) struct Dispatcher {
     pub(crate) gate: Gate,
     pub(crate) liveness: Liveness,
-    /// By the index of the worker.
+    /// Each worker's session, indexed by worker.
     pub(crate) sessions: Vec<Option<Session>>,
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Loops {
     reaper: Reaper,
     /// The second at which the loops first saw each node down or removed.
     pub(crate) down_since: Vec<(NodeId, u64)>,
-    /// By [`Loop`].
+    /// The actions that each control loop proposes, indexed by [`Loop`].
     pub(crate) proposals: [Option<Rc<[StoreAction]>>; 3],
     /// The seconds until a loop wants its next pass.
     pub(crate) alarm: Option<u64>,
@@ -96,12 +97,13 @@ impl Loops {
         }
     }
 
-    /// Gives each loop a full pass. A real loop may make one at any time.
+    /// Runs a full pass of each control loop. A real loop may also run one at any time.
     pub(crate) fn plan(&mut self, state: &State, nodes: impl Iterator<Item = NodeId>, time: Time) {
         let elapsed = Duration::from_secs(time.second - self.since);
         let now = Moment { wall: time.wall(), elapsed, since_jump: None };
         let ids = Ids::of_next_entry(state);
-        // With no task to place, the scheduler's loop only rebalances, which no search asks for.
+        // Skip the scheduler if there is no task to place. It would only rebalance, which no search
+        // requests.
         let placed = match state.tasks_unassigned().next() {
             Some(_) => full_pass(&mut SchedulerLoop::default(), state, now, &ids),
             None => Pass::default(),
@@ -127,7 +129,8 @@ pub(crate) fn full_pass(own: &mut impl Reconciler, state: &State, now: Moment, i
     own.plan(state, now, ids)
 }
 
-/// Ids that grow with the entry that they are for, so that older objects have lower ones.
+/// Generates ids that increase with the log entry they are created for, so that older objects have
+/// lower ids.
 pub(crate) struct Ids(AtomicU64);
 
 impl Ids {

@@ -18,8 +18,9 @@ use shoal_store::State;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Messages and passes take no time in the checker. A replacement may have to wait for a version
-/// that crashes, for the lease of a node, for a request, and for a stop and a start.
+/// The time limits for the guarantees. Messages and control loop passes take no time in the
+/// checker. A replacement may have to wait for a crashing version, a node's lease, an open request,
+/// a stop and a start.
 const LIMITS: Limits = Limits {
     reaction: Duration::ZERO,
     replacement: Duration::from_secs(CRASH_S + 2 * (REQUEST_S + STOP_GRACE_S) + START_S),
@@ -94,8 +95,9 @@ impl World {
     /// Like [`Self::take`] in a state with the fingerprint `before`. Also returns the new one, and
     /// adds the steps that it takes to `taken`.
     ///
-    /// A step can change only what a fingerprint leaves out, as when an old task is deleted. The
-    /// search would take it for a cycle, and miss all that follows. So the next step is taken too.
+    /// A step may change only data that the fingerprint omits, as when an old task is deleted. The
+    /// search would mistake that step for a cycle and miss every later state, so the next step is
+    /// taken too.
     ///
     /// # Panics
     /// The cluster does not come to rest, although nothing changes.
@@ -118,8 +120,9 @@ impl World {
         panic!("{}: {step:?} repeats for ever after {:?}", self.configuration, self.disturbances);
     }
 
-    /// The guarantees that are broken if the cluster returns to this state for ever. It does not
-    /// while a loop waits for a deadline. The loops must have planned.
+    /// Returns the guarantees that are broken if the cluster keeps returning to this state forever.
+    /// Returns none while a control loop waits for a deadline, because the state can't last then.
+    /// The loops must have planned.
     pub(crate) fn settled(&self) -> Vec<Violation> {
         match self.leader.as_ref().and_then(|leader| leader.loops.alarm) {
             Some(_) => Vec::new(),

@@ -12,7 +12,7 @@ use shoal_guarantees::{FailureAction, Mode, Order, Violation};
 /// The most operations of a run, and the most faults.
 pub(crate) const DISTURBANCES_MAX: usize = 3;
 
-/// A run is disturbed, or a fault ends, at one step in a number from this range.
+/// The range for the average number of steps between two disturbances or recoveries.
 const STEPS_BETWEEN: std::ops::Range<u32> = 2..20;
 
 /// The seconds that a run goes on for after its last disturbance. That is enough for an update and
@@ -52,7 +52,7 @@ impl Sample {
             }
             sample.take(&mut world, &steps, &mut random);
         }
-        // A crash loop never comes to rest, so the run ends once each deadline has had its time.
+        // A crash loop never settles, so end the run once every deadline has had time to expire.
         let end = world.second + SETTLING_S;
         while world.second < end || world.steps() != [Step::System(SystemStep::Wait)] {
             let steps = world.steps();
@@ -79,7 +79,8 @@ impl Sample {
     }
 }
 
-/// Two to four workers with up to as many replicas, and the settings that no exhaustive search has.
+/// Returns a random configuration with two to four workers and at most as many replicas. It can
+/// include settings that no exhaustive search covers.
 fn draw(random: &mut StdRng) -> Configuration {
     let workers = random.random_range(2..=4);
     let replicas = random.random_range(1..=workers as u64);

@@ -107,7 +107,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Takes each possible step from a state, and tells `note` of it.
+    /// Takes each possible step from a state, and calls `note` for each.
     fn expand(&mut self, open: Open, mut note: impl FnMut(&[Step], Edge, bool)) {
         let Open { vertex, fingerprint: before, mut world } = open;
         let mut steps = world.steps();

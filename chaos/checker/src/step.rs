@@ -21,7 +21,7 @@ pub(crate) enum SystemStep {
     /// The watchdog's decisions about nodes are committed.
     JudgeNodes,
 
-    /// A worker opens a session. Unless it counts as down, it receives all of its assignments too.
+    /// A worker opens a session. Unless it is marked down, it also receives all of its assignments.
     Connect(usize),
     /// A worker receives the assignments that it lacks.
     Deliver(usize),
@@ -48,7 +48,8 @@ pub(crate) enum Fault {
     ChangeLeader,
     LoseLeader,
     DelayReport(usize),
-    /// The orchestrator's next entry is fixed now, whatever is committed before it.
+    /// The orchestrator's current proposal is saved and committed later, even if other entries are
+    /// committed first.
     DelayPlan,
     Cut(usize),
     PowerOff(usize),

@@ -47,10 +47,10 @@ pub const fn triples(node_outages: usize) -> Bounds {
 
 /// The jobs of `cargo xtask model-check`, which take under 30 minutes on two cores.
 ///
-/// Every configuration gets all pairs. Those with two slots at most get all triples without a node
-/// outage. One outage in a triple makes a million states or more, so only the smallest
-/// configurations get those. The rest is left to the random runs. Where the order must make no
-/// difference, only start-first gets triples.
+/// Every configuration is searched with all pairs of disturbances. Configurations with at most two
+/// slots are also searched with all triples that have no node outage. A triple with an outage
+/// produces a million states or more, so only the smallest configurations get those. Random runs
+/// cover the rest. Where the update order must make no difference, only start-first gets triples.
 pub fn full_check() -> Vec<Job> {
     let all = Configuration::exhaustive();
     let mut jobs = Vec::from_iter(all.iter().map(|it| Job::Search(*it, pairs(1))));

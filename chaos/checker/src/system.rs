@@ -54,7 +54,7 @@ impl World {
         match step {
             SystemStep::Commit(Loop::Orchestrator) if leader.late_plan.is_some() => {
                 let plan = self.leader.as_mut().and_then(|leader| leader.late_plan.take());
-                // The orchestrator plans again if the store rejects it.
+                // Ignore a rejection of the delayed plan: the orchestrator then plans again.
                 drop(self.propose(plan.as_deref().unwrap_or_default().to_vec()));
             }
             SystemStep::Commit(it) => {
@@ -95,7 +95,8 @@ impl World {
         }
     }
 
-    /// The gate after a check at `time`, if it holds any task, and the tasks that it releases.
+    /// Returns the drain gate as it would be after a check at `time` (`None` if it holds no task),
+    /// and the tasks that the check releases.
     fn opened_gate(
         &self,
         dispatcher: &Dispatcher,
@@ -133,8 +134,8 @@ impl World {
             .then(|| routes.map_or(Version(0), |routes| routes.version))
     }
 
-    /// Whether a worker calls the leader for a session. A removed one does so until it has heard of
-    /// its removal.
+    /// Whether a worker is trying to open a session with the leader. A removed worker keeps trying
+    /// until it learns of its removal.
     pub(crate) fn calls(&self, index: usize) -> bool {
         let worker = &self.workers[index];
         self.leader.is_some()
@@ -235,7 +236,7 @@ impl World {
         }
     }
 
-    /// Moves the clock until anything has changed, or nothing is due any more.
+    /// Advances the clock until something changes, or until no timer is left.
     fn wait(&mut self, violations: &mut Vec<Violation>) {
         let before = self.fingerprint();
         loop {
@@ -266,7 +267,7 @@ impl World {
         for worker in self.workers.iter_mut().filter(|worker| worker.stale_routes.is_some()) {
             Rc::make_mut(worker).stale_routes.take_if(|routes| routes.until <= time.second);
         }
-        // The monitor must see for how long the state has lasted, before it changes.
+        // Observe the state before it changes, so that the monitor sees how long it has lasted.
         self.observe(violations);
         for worker in &mut self.workers {
             if worker.next_event(false).is_some_and(|at| at <= time.second) {
@@ -277,7 +278,8 @@ impl World {
         self.open_gate();
     }
 
-    /// The seconds until anything is due, from one to the period of the loops' full passes.
+    /// Returns the seconds until the next timer is due: at least one, and at most the period of the
+    /// control loops' full passes.
     fn next_event(&self) -> u64 {
         let workers = self.workers.iter().enumerate();
         let events =
@@ -290,7 +292,8 @@ impl World {
         if dispatcher.gate.held.is_empty() && dispatcher.sessions.iter().all(Option::is_some) {
             return latest;
         }
-        // The dispatcher polls, so the checker asks it about each second.
+        // The dispatcher polls and has no timer to read, so evaluate a copy of it at each future
+        // second.
         let mut dispatcher = dispatcher.clone();
         let leases = |dispatcher: &Dispatcher, time| {
             (0..self.workers.len()).filter_map(|it| self.applied(dispatcher, it, time)).count()

@@ -49,13 +49,14 @@ impl Time {
         whole_seconds(at.saturating_duration_since(*BEGIN))
     }
 
-    /// The whole seconds from now until `at`. Zero if it has passed.
+    /// Returns the whole seconds from this moment until `at`, or zero if `at` has passed.
     pub(crate) fn until(self, at: Instant) -> u64 {
         whole_seconds(at.saturating_duration_since(self.instant()))
     }
 }
 
-/// `time` in seconds, rounded up. The nanoseconds of entries don't count.
+/// Returns `time` in seconds, rounded up. The nanoseconds that log entries add to the clock are
+/// ignored.
 pub(crate) fn whole_seconds(time: Duration) -> u64 {
     time.as_secs() + u64::from(time.subsec_millis() > 0)
 }

@@ -29,9 +29,10 @@ pub(crate) struct Worker {
     pub(crate) late_report: Option<Rc<Vec<(TaskId, TaskStatus)>>>,
     /// The fencing lease.
     pub(crate) lease: Option<Grant>,
-    /// What the worker goes by while it has no session. `None` once that has expired.
+    /// The network state that the worker keeps using while it has no session. `None` once it has
+    /// expired.
     pub(crate) stale_routes: Option<Rc<StaleRoutes>>,
-    /// The oldest first.
+    /// The worker's tasks, oldest first.
     pub(crate) tasks: Vec<Rc<WorkerTask>>,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct Worker {
 pub(crate) enum Daemon {
     Running,
     Killed,
-    /// It has announced a restart before it ended.
+    /// The daemon announced a restart before it exited.
     Stopped,
     /// The whole machine is off.
     Off,
@@ -173,7 +174,8 @@ impl Worker {
         self.tasks.retain(|task| !task.is_forgotten || task.container.is_some());
     }
 
-    /// Takes the answer to a heartbeat or to a hold that was sent just now.
+    /// Renews the fencing lease, as if a heartbeat or a restart announcement (a hold) had just been
+    /// sent and acknowledged.
     pub(crate) fn renew_lease(&mut self, fence_timeout: Duration, time: Time) {
         let grant = Grant::new(time.boottime_ns(), fence_timeout);
         if grant.replaces(self.lease) {
@@ -192,7 +194,7 @@ impl Worker {
         }
     }
 
-    /// The daemon ends. Containers run on, unless the machine is off.
+    /// Ends the daemon. Containers keep running, unless the machine is powered off.
     pub(crate) fn end_daemon(&mut self, daemon: Daemon) {
         (self.daemon, self.lease, self.late_report) = (daemon, None, None);
         self.change_programs(|_, program| program.killed_at = None);
@@ -205,7 +207,8 @@ impl Worker {
         }
     }
 
-    /// A new daemon goes on from the statuses on disk, and the containers that it finds.
+    /// Starts a new daemon, which resumes from the statuses on disk and the containers that it
+    /// finds.
     pub(crate) fn start_daemon(&mut self, time: Time) {
         self.daemon = Daemon::Running;
         for task in &mut self.tasks {
@@ -235,7 +238,7 @@ impl Worker {
         self.tasks.iter().filter_map(|task| task.next_event(runs, is_renewed)).min()
     }
 
-    /// Lets everything happen that is due at `time`.
+    /// Processes every event that is due at `time`.
     pub(crate) fn advance(&mut self, time: Time) {
         let runs = self.daemon == Daemon::Running;
         let is_due =

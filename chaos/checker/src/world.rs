@@ -31,7 +31,7 @@ pub(crate) struct World {
     pub(crate) monitor: Monitor,
     /// The operations and faults so far, sorted.
     pub(crate) disturbances: Vec<Disturbance>,
-    /// The last step has waited for an alarm of a loop, although nothing else has changed.
+    /// Whether the last step only waited for a control loop's timer, and changed nothing else.
     pub(crate) is_alarm_due: bool,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Leader {
     pub(crate) loops: Rc<Loops>,
     /// Whether the loops have planned since the store or the time has changed.
     pub(crate) has_planned: bool,
-    /// What the orchestrator has decided in an earlier state, and not committed yet.
+    /// Actions that the orchestrator decided on in an earlier state, and has not committed yet.
     pub(crate) late_plan: Option<Rc<[StoreAction]>>,
 }
 
@@ -131,7 +131,8 @@ impl World {
         outcome
     }
 
-    /// Ends a worker's session. It goes by its last network state until the lease on that ends.
+    /// Ends a worker's session. The worker keeps using its last network state until the lease on
+    /// that state expires.
     pub(crate) fn disconnect(&mut self, index: usize) {
         if !self.has_session(index) {
             return;
@@ -154,7 +155,8 @@ impl World {
         self.store.task(id).is_some_and(|task| in_rotation(&self.store, task))
     }
 
-    /// Opens a request to each program in rotation, and lets those of the others come to an end.
+    /// Opens a request to each program in rotation, and schedules the end of the open requests to
+    /// all other programs.
     pub(crate) fn follow_requests(&mut self) {
         for index in 0..self.workers.len() {
             let (store, second) = (Rc::clone(&self.store), self.second);
@@ -178,7 +180,7 @@ impl World {
         }
     }
 
-    /// Shows the state to the monitor, and adds what that finds to `violations`.
+    /// Passes the state to the monitor, and appends any violations to `violations`.
     pub(crate) fn observe(&mut self, violations: &mut Vec<Violation>) {
         let seen = self.observation();
         violations.extend(self.monitor.observe(&seen));
@@ -245,7 +247,8 @@ impl World {
             is_declared_down: node.is_none_or(|node| node.is_down()),
             is_unreachable: self.is_unreachable(worker),
             is_drain_overdue: node.and_then(|node| node.drain()).is_some_and(|drain| {
-                // Entries add nanoseconds to the clock.
+                // Add a millisecond of tolerance, because each log entry adds a nanosecond to the
+                // clock.
                 let age = self.time().wall().since(drain.began_at) + Duration::from_millis(1);
                 age >= drain.timeout && self.disturbances.iter().any(|it| it.is_fault())
             }),

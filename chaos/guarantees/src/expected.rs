@@ -9,7 +9,7 @@ const LIST: &str = include_str!("../../expected-counterexamples.txt");
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Counterexample {
     pub guarantee: Guarantee,
-    /// Sorted. A kind that is needed twice is there twice.
+    /// The disturbances, sorted. One that is needed twice appears twice.
     pub causes: Vec<Disturbance>,
     /// The names of the model checker's configurations in which this happens.
     pub configurations: Vec<String>,

@@ -64,7 +64,7 @@ impl fmt::Display for Guarantee {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub guarantee: Guarantee,
-    /// What was seen, for a person.
+    /// A human-readable description of what was observed.
     pub detail: String,
 }
 

@@ -14,35 +14,40 @@ use std::time::Duration;
 pub(crate) struct ProcessHistory {
     pub(crate) phase: Phase,
     pub(crate) rotation: Rotation,
-    /// Its version was not the wanted one, its node was not eligible, another task has served in
-    /// its slot, or the service was scaled down.
+    /// Whether there has been a reason to stop the process: its version was not the desired one,
+    /// its node was not eligible, another task served in its slot, or the service was scaled down.
     pub(crate) was_unwanted: bool,
-    /// No replacement can be expected to serve at its stop: the replacement has served and was
-    /// lost, or the task had to leave its node when no other could take it, or the drain's timeout
-    /// has passed.
+    /// Whether the process may be stopped without a serving replacement. This is the case if the
+    /// replacement served and was then lost, if the task had to leave its node when no other node
+    /// could run it, or if the node's drain timeout has passed.
     pub(crate) lacks_replacement: bool,
-    /// Its node has had a fault since the process was last seen in rotation without one.
+    /// Whether the process's node has had a fault since the process was last seen in rotation on a
+    /// healthy node.
     pub(crate) was_out_of_contact: bool,
     /// Its node was declared down since the process was last in rotation.
     pub(crate) was_declared_down: bool,
-    /// When it left rotation, so did or had more members of its group than the budget allows.
+    /// Whether, when this process left rotation, more members of its replica group were out of
+    /// rotation than the budget allows.
     pub(crate) exceeds_budget: bool,
-    /// How the version behaves that was wanted when the managers took the process out of rotation.
+    /// The behavior of the version that was desired when the managers took the process out of
+    /// rotation.
     pub(crate) left_for: Option<Behavior>,
-    /// An update could have spared a task at that time.
+    /// Whether, when the process left rotation, an update could have tried its version and still
+    /// kept a good task.
     pub(crate) could_be_spared: bool,
     /// The update has been paused since the process left rotation.
     pub(crate) was_paused: bool,
-    /// It left rotation during a pause, so not for the update.
+    /// Whether the process left rotation while the update was paused, and therefore not because of
+    /// the update.
     pub(crate) left_paused: bool,
     /// Its node has been drained or removed since the process was last in rotation.
     pub(crate) was_evicted: bool,
-    /// It has served and no longer does, but the managers still have it in rotation.
+    /// Whether the process has stopped serving while the managers still have it in rotation.
     pub(crate) is_failure_unseen: bool,
-    /// It has served on a node that was not known to be unreachable.
+    /// Whether the process has served while its node was not marked unreachable.
     pub(crate) was_reachable: bool,
-    /// It left rotation on a reachable node, and only tasks that were never reachable stayed in its
-    /// slot.
+    /// Whether the process left rotation on a reachable node, leaving its slot only with tasks that
+    /// were never reachable.
     pub(crate) left_for_unreachable: bool,
 }
 
@@ -58,19 +63,20 @@ pub(crate) enum Rotation {
     GivenUp,
 }
 
-/// A stop signal that the managers have asked for, seen for the first time.
+/// A newly observed stop signal that the managers requested.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stop<'a> {
     pub(crate) process: &'a Process,
     pub(crate) history: ProcessHistory,
     /// The service was scaled down, and this stop accounts for one of the replicas that it lost.
     pub(crate) is_surplus: bool,
-    /// The stop takes a serving task from its slot, and neither scaling nor a fault explains that.
+    /// Whether the stop leaves its slot without a serving task, for a reason other than scaling or
+    /// a fault.
     pub(crate) empties_slot: bool,
-    /// How many other slots had been emptied like this, and have not served since.
+    /// How many other slots have been emptied by a stop, and have not served since.
     pub(crate) other_emptied_slots: u64,
-    /// An update has decided on this stop and was paused. Meanwhile a drain has emptied another
-    /// slot.
+    /// Whether an update decided on this stop and was then paused, and a node drain has emptied
+    /// another slot in the meantime.
     pub(crate) is_overtaken_by_drain: bool,
 }
 
@@ -79,20 +85,23 @@ pub(crate) struct Stop<'a> {
 pub(crate) struct ServiceHistory {
     /// The slots whose serving task was stopped, and that have not served since. Sorted.
     emptied_slots: Vec<u64>,
-    /// Those of them that an update has emptied or taken over, and whether it has paused since.
+    /// The emptied slots that an update is responsible for, each with whether the update has paused
+    /// since.
     emptied_by_update: Vec<(u64, bool)>,
     /// The replicas that were scaled away, and whose tasks have not been stopped yet.
     pub(crate) surplus: u64,
     /// A fault has ended a serving task of a good version, and the service has not recovered yet.
     pub(crate) has_lost_good_task: bool,
-    /// The most slots that have served a good version in rotation at once, up to the wanted number.
+    /// The highest number of slots that have served a good version in rotation at the same time,
+    /// capped at the desired number.
     pub(crate) peak_capacity: u64,
-    /// How many of those were stopped for a version that crashes, and have not recovered.
+    /// How many of the slots in `peak_capacity` were stopped to try a crashing version, and have
+    /// not recovered.
     pub(crate) tried_slots: u64,
     /// The slots of a replica group that were in rotation when the wanted version was requested.
     /// An update may replace all other members at once. `None` if the service is not a group.
     pub(crate) ready_members: Option<BTreeSet<u64>>,
-    /// The wanted version has served since it became the wanted one.
+    /// Whether the desired version has served since it became the desired one.
     pub(crate) has_version_served: bool,
     /// The wanted version could not be tried, because there was nowhere to run it.
     pub(crate) is_version_untried: bool,
@@ -100,8 +109,8 @@ pub(crate) struct ServiceHistory {
     untried_fallback: Option<u64>,
     /// A bad version has run since an update was last complete. A pause leaves its tasks in place.
     pub(crate) has_run_bad_version: bool,
-    /// The slots and nodes of a group's members that have died with their node, while the managers
-    /// can't know that yet.
+    /// The slot and node of each replica group member that died with its node, while the managers
+    /// can't have noticed yet.
     unnoticed_members: Vec<(u64, u64)>,
     /// How often the program of a job has started, up to two.
     pub(crate) job_runs: u64,
@@ -128,7 +137,7 @@ impl Stopwatch {
     }
 }
 
-/// The memory of one service and its processes.
+/// The recorded history of one service and its processes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History {
     /// The service at the previous observation.
@@ -162,7 +171,8 @@ impl History {
             } else if known.is_some_and(|it| it.rotation == Rotation::In) {
                 history.left_for_unreachable = self.has_only_unreachable_peers(seen, process);
             }
-            // The managers rely on a task until they hear that it has failed.
+            // The managers count on a task until its failure is reported, so an unreported failure
+            // in the same slot excuses a missing replacement.
             for (other, _) in self.processes.iter().filter(|(_, its)| its.is_failure_unseen) {
                 if other.slot == process.slot && other.task != process.task {
                     history.lacks_replacement = true;
@@ -238,7 +248,8 @@ impl History {
             service.is_version_untried =
                 service.untried_fallback == Some(seen.service.version.number);
         }
-        // The update of a service without replicas is complete at once.
+        // An update of a service without replicas completes immediately, so its version counts as
+        // untried.
         let was_due = previous.version != seen.service.version
             || !matches!(previous.rollout, Rollout::None | Rollout::Completed);
         service.is_version_untried |= was_due && seen.wanted() == 0;
@@ -292,10 +303,12 @@ impl History {
         let empties_slot = is_loss && !is_surplus;
         service.emptied_slots.retain(|slot| *slot != process.slot);
         service.emptied_by_update.retain(|(slot, _)| service.emptied_slots.contains(slot));
-        // A paused update does not hold a drain up.
+        // A paused update does not block a node drain, so the slots that it emptied don't count
+        // against the drain.
         let is_drained = history.was_evicted;
         let paused = service.emptied_by_update.iter().filter(|(_, paused)| is_drained && *paused);
-        // The two stop signals can arrive in either order.
+        // The stop signals of the update and of the drain can arrive in either order, so handle the
+        // reverse case too.
         let by_drain = service.emptied_slots.len() - service.emptied_by_update.len();
         let is_overtaken_by_drain = history.was_paused && !is_drained && by_drain > 0;
         let excused = if is_overtaken_by_drain { by_drain } else { paused.count() };
@@ -344,7 +357,8 @@ impl History {
             *was_paused |= is_paused;
             service.emptied_slots.contains(slot)
         });
-        // A program that gets no connections is no capacity that could be lost or restored.
+        // Count only programs in rotation: one that gets no connections is not capacity that could
+        // be lost or restored.
         let in_rotation = seen.slots_with(|it| it.serves_good_version() && it.is_in_rotation);
         service.peak_capacity = service.peak_capacity.max(in_rotation).min(wanted);
         service.tried_slots =

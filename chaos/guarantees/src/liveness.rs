@@ -12,15 +12,16 @@ fn keeps_bad_version(seen: &Observation, history: &History) -> bool {
         || (seen.service.rollout.is_paused() && history.service.has_run_bad_version)
 }
 
-/// A slot without any program. The tasks of a bad version are retried with a growing delay.
+/// Reports slots that have no program. A bad version is exempt, because its tasks are retried with
+/// a growing delay.
 pub(crate) fn empty_slot_is_filled(seen: &Observation, history: &History) -> Option<String> {
     let (filled, wanted) = (seen.slots_with(|it| seen.is_connected(it)), seen.attainable());
     (!keeps_bad_version(seen, history) && filled < wanted)
         .then(|| format!("{filled} of {wanted} slots have a program"))
 }
 
-/// Fewer slots serve a good version than did before, apart from those that a stop-first update may
-/// use to try its version.
+/// Reports when fewer slots serve a good version than before, not counting the slots that a
+/// stop-first update may use to try its version.
 pub(crate) fn failover_restores_capacity(seen: &Observation, history: &History) -> Option<String> {
     let service = &seen.service;
     let is_updating = service.rollout == Rollout::InProgress || service.rollout.is_paused();
@@ -46,7 +47,8 @@ pub(crate) fn replicas_converge(seen: &Observation, history: &History) -> Option
     if keeps_bad_version(seen, history) || seen.service.mode == Mode::Job {
         return None;
     }
-    // A drain waits for as long as a group lacks as many members as its budget allows.
+    // A node drain is blocked while a replica group is missing as many members as its budget
+    // allows, so a member may stay on an ineligible node.
     let is_held = seen.service.is_group()
         && seen.service.parallelism > 0
         && seen.slots_with(Process::serves) + seen.service.parallelism <= seen.wanted();

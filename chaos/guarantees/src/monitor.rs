@@ -7,10 +7,11 @@ use crate::{liveness, safety};
 use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
-/// The times that Shoal may take in an observer's environment.
+/// The time limits within which Shoal must react. They depend on the test environment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// From a node's return until it has its assignments, and has acted on them.
+    /// The limit from a node's reconnection until it has received its assignments and acted on
+    /// them.
     pub reaction: Duration,
     /// From the decision to replace a task until the replacement serves. This includes the
     /// connection draining and the stop of the old task.
@@ -22,7 +23,7 @@ pub struct Limits {
 pub struct Monitor {
     limits: Limits,
     history: History,
-    /// In the order of [`Observation::nodes`].
+    /// The failover state of each node, in the order of [`Observation::nodes`].
     failovers: Vec<Failover>,
     overlap: Stopwatch,
     given_up_task: Stopwatch,
@@ -30,13 +31,13 @@ pub struct Monitor {
     low_capacity: Stopwatch,
 }
 
-/// How far the managers must be with a lost node.
+/// Tracks how long the managers have had to fail over a lost node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Failover {
-    /// For how long the current leader has missed the node.
+    /// How long the node has been lost under the current leader.
     wait: Stopwatch,
-    /// A leader has had the whole failover time, and the time to act. From then on, the node
-    /// excuses no delay.
+    /// Whether a leader has had the full failover time plus the reaction time. After that, the lost
+    /// node is not accepted as a reason for any delay.
     is_over: bool,
     /// The managers had declared the node down at the previous observation.
     was_declared_down: bool,
@@ -103,8 +104,8 @@ impl Monitor {
             .min()
     }
 
-    /// Hashes all that decides about later violations. The hash does not depend on the time of the
-    /// run, or on the ids of tasks.
+    /// Hashes all state that can affect later violations. The hash does not depend on the absolute
+    /// time, or on task ids.
     pub fn hash_at(&self, now: Duration, hasher: &mut impl Hasher) {
         self.history.service.hash(hasher);
         self.history.processes.iter().for_each(|(_, history)| history.hash(hasher));
@@ -156,12 +157,14 @@ impl Monitor {
         ])
     }
 
-    /// Returns whether the managers have no reason to wait for any node.
+    /// Updates each node's failover timer. Returns whether the managers have no reason to wait for
+    /// any node.
     fn follow_failovers(&mut self, seen: &Observation) -> bool {
         self.failovers.resize(seen.nodes.len(), Failover::default());
         let mut is_due = seen.has_leader;
         for (failover, node) in self.failovers.iter_mut().zip(&seen.nodes) {
-            // A node that was heard for a moment may have got a lease, so the wait begins again.
+            // Restart the wait if the node reconnected briefly, because it may have obtained a new
+            // lease.
             let was_heard = failover.was_declared_down && !node.is_declared_down;
             let is_lost = node.contact == Contact::Lost && !was_heard;
             let waits = is_lost && seen.has_leader && !failover.is_over;

@@ -21,7 +21,7 @@ pub struct Observation {
     pub processes: Vec<Process>,
 }
 
-/// What the user has asked of a service, and the reported state of its update.
+/// A service's desired state, and the reported state of its update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Service {
     pub mode: Mode,
@@ -137,7 +137,7 @@ pub struct Process {
     pub phase: Phase,
     /// The managers currently direct new connections to the task.
     pub is_in_rotation: bool,
-    /// A node with a valid lease would send it a new connection.
+    /// Whether any node with a valid lease would send the process a new connection.
     pub gets_connections: bool,
     /// It has a request from a proxy, and the drain timeout has not passed since it left rotation.
     pub has_open_request: bool,
@@ -185,8 +185,8 @@ impl Observation {
         }
     }
 
-    /// The number of tasks that can certainly run now. A slot with a volume waits for its node,
-    /// which may be any that is unusable.
+    /// Returns the number of tasks that can certainly run. A slot with a volume must wait for its
+    /// own node, and any unusable node may be that node.
     pub(crate) fn attainable(&self) -> u64 {
         let usable = self.nodes.iter().filter(|node| node.is_usable()).count();
         match self.service.mode {
@@ -198,7 +198,8 @@ impl Observation {
     }
 
     /// Whether an update can try its version and still keep a good task, as far as the managers
-    /// know. A stop-first update must stop its first slots for that, so it needs more replicas.
+    /// know. A stop-first update must stop its first batch of slots to try the version, so it needs
+    /// more replicas than that.
     pub(crate) fn can_spare_a_task(&self, peak_capacity: u64) -> bool {
         let is_pinned = self.service.has_volume || self.service.mode == Mode::Global;
         let unknown =

@@ -15,8 +15,8 @@ pub(crate) fn job_runs_at_most_once(history: &History) -> Option<String> {
     (history.service.job_runs > 1).then(|| "the job's program has started again".to_owned())
 }
 
-/// An overlap of two versions in a stop-first slot, and whether it follows a fault of either node.
-/// After such a fault, the managers have a moment to stop one of the two.
+/// Reports two versions that run at once in a stop-first slot, and whether this follows a fault of
+/// either node. After a fault, the managers are allowed a short time to stop one of the two.
 pub(crate) fn stop_first_does_not_overlap(
     seen: &Observation,
     history: &History,
@@ -32,8 +32,8 @@ pub(crate) fn stop_first_does_not_overlap(
     })
 }
 
-/// A task that was given up, and still serves although its node is back. The managers have a moment
-/// to stop it.
+/// Reports a task that was given up while its node was down, and still serves after the node has
+/// returned. The managers are allowed a short time to stop it.
 pub(crate) fn given_up_task_stops(seen: &Observation, history: &History) -> Option<String> {
     let (process, _) = history.processes.iter().find(|(process, history)| {
         history.rotation == Rotation::GivenUp
@@ -45,7 +45,8 @@ pub(crate) fn given_up_task_stops(seen: &Observation, history: &History) -> Opti
     Some(format!("{process} was given up, and runs on although its node is back"))
 }
 
-/// A program that is still starting accepts no connection, whatever is sent to its task.
+/// Reports a task that is stopped while a node still sends it new connections. A program that is
+/// still starting is exempt, because it accepts no connections.
 pub(crate) fn connections_drain_before_stop(stop: &Stop<'_>) -> Option<String> {
     let accepts = stop.process.gets_connections && stop.history.phase != Phase::Starting;
     (accepts && stop.history.rotation != Rotation::GivenUp)
@@ -74,8 +75,9 @@ pub(crate) fn planned_work_keeps_capacity(seen: &Observation, stop: &Stop<'_>) -
         .then(|| format!("{process} is stopped while {others} other slots wait for a replacement"))
 }
 
-/// The managers decide on a stop when they take the task out of rotation. The decision is checked
-/// against what they could know at that time.
+/// Reports an update to a bad version that stops the last good task. The managers decide on a stop
+/// when they take the task out of rotation, so the decision is checked against what they could know
+/// at that time.
 pub(crate) fn bad_version_spares_last_good_task(
     seen: &Observation,
     history: &History,
@@ -89,7 +91,8 @@ pub(crate) fn bad_version_spares_last_good_task(
         && stop.history.phase == Phase::Serving
         && stop.history.rotation != Rotation::Never
         && !seen.processes.iter().any(Process::serves_good_version);
-    // These stops are not counted as losses, so they don't account for a replica either.
+    // A stop after a node fault, or without a replacement, never sets `is_surplus`, but may still
+    // be caused by a scale-down.
     let may_be_surplus = history.service.surplus > 0
         && (stop.history.was_out_of_contact || stop.history.lacks_replacement);
     let is_by_update = seen.wanted() > 0
@@ -133,7 +136,8 @@ pub(crate) fn reported_outcome_is_true(
     let outdated = history.processes.iter().find(|(process, history)| {
         process.version != service.version && process.is_in_rotation && !history.was_out_of_contact
     });
-    // Nor can they know that a task which a rollback keeps is hanging, until a probe has failed.
+    // The managers also can't know that a task kept by a rollback is hanging until a probe has
+    // failed.
     let is_loss_unknown = is_loss_unknown
         || history
             .processes

@@ -1,4 +1,4 @@
-//! Each invariant, with a run that breaks it and a similar one that keeps it.
+//! Tests each invariant with a run that violates it and a similar run that does not.
 
 use crate::Guarantee as G;
 use crate::expected::{self, includes};

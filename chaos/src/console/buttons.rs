@@ -1,4 +1,4 @@
-//! What a provider's console does to machines.
+//! Simulates the actions that a cloud provider's console offers for machines.
 
 use crate::world::{Machine, World, host};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Button {
-    /// There is one snapshot at a time.
+    /// Takes a snapshot of the machine. Only one snapshot exists at a time.
     TakeSnapshot,
     /// Switches the machine off, and gives it the disks of the snapshot.
     Reverted,
@@ -33,13 +33,13 @@ pub(super) enum Button {
     Connect,
 }
 
-/// The button that is pressed, with its machine. Only the code between two steps of the simulation
-/// can act on it. Clones share it.
+/// The pending console action and its target machine. Only the code that runs between two
+/// simulation steps can carry it out. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Console(Arc<Mutex<Option<(Button, u64)>>>);
 
 impl Console {
-    /// Returns once it is done.
+    /// Requests a console action on machine `number`, and waits until it has been carried out.
     pub(super) async fn press(&self, button: Button, number: u64) {
         *self.0.lock() = Some((button, number));
         while self.0.lock().is_some() {

@@ -4,7 +4,8 @@
 //! The volume must never have two writers, and a clone must never get a session. No write may find
 //! older data than the owner has chosen, and the newer data must stay on some disk.
 //!
-//! `buttons` has what the console does to machines, and `owner` presses them.
+//! The `buttons` module implements the console's actions, and `owner` is the simulated user who
+//! triggers them.
 
 mod buttons;
 mod owner;
@@ -68,7 +69,7 @@ pub fn simulate_console(seed: u64, trace: Trace) -> Result<(), Failure> {
     }
 }
 
-/// A clone gets no session unless the owner chooses it.
+/// Checks that a cloned machine gets no session with the leader unless the owner has chosen it.
 fn check_sessions(world: &World) {
     let Some(clone) = world.with_plan(|plan| plan.unchosen_clone) else { return };
     let Some(agent) = world.agent(clone) else { return };

@@ -1,5 +1,5 @@
-//! The owner of the database, who presses the buttons and then makes the choices that the cluster
-//! asks for.
+//! The simulated owner of the database, who triggers console actions and then resolves the
+//! conflicts that the cluster reports.
 
 use super::buttons::{Button, Console, MACHINES, SPARE};
 use crate::api::Api;
@@ -26,7 +26,7 @@ const SCENE_MAX: Duration = Duration::from_secs(180);
 const WHILE_MS: Range<u64> = 0..7_000;
 
 const WRITER: ServiceId = ServiceId::from_bits(1);
-/// A service that is linked to the database by its volume, and so has to follow that.
+/// A service that is linked to the database by its volume, and so must move with that volume.
 const READER: ServiceId = ServiceId::from_bits(2);
 
 const SCENES: [(Victim, Event); 10] = [
@@ -75,7 +75,7 @@ struct Owner {
     api: Api,
     world: World,
     console: Console,
-    /// The machine that is no node now.
+    /// The spare machine, which is currently not a cluster node.
     spare: u64,
 }
 
@@ -111,7 +111,7 @@ impl Owner {
         self.settle(Wanted::Newer).await;
     }
 
-    /// `None`: a machine that the scenario needs is missing.
+    /// Runs one scenario. Returns `None` if a machine that it needs is missing.
     async fn play(&mut self, victim: Victim, event: Event) -> Option<()> {
         let volume = self.volume().await;
         let standby = volume.status.copies.choose(&mut self.api.random)?.node_id;
@@ -139,12 +139,13 @@ impl Owner {
         Some(())
     }
 
-    /// Half of the time, another machine is off while this one comes back.
+    /// Reverts a machine to the snapshot. Half of the time, another machine is off while the
+    /// reverted one boots.
     async fn reverted(&mut self, node_id: NodeId, number: u64) -> Option<()> {
         if let Some(raft_id) =
             self.world.newest()?.node(node_id)?.manager.as_ref().map(|place| place.raft_id)
         {
-            // A log that has gone back is replaced, as a damaged one is.
+            // Record the Raft log as damaged, because a reverted log is replaced in the same way.
             self.world.with_plan(|plan| plan.damaged = Some((number, raft_id)));
         }
         self.console.press(Button::Reverted, number).await;
@@ -162,8 +163,9 @@ impl Owner {
         Some(())
     }
 
-    /// The clone may boot without a network. Its original's daemon or the leader's may restart
-    /// before the owner chooses. The machine that is not chosen is deleted.
+    /// Boots a clone, possibly without a network. The daemon of the original or of the leader may
+    /// restart before the owner chooses between the two machines. The one that is not chosen is
+    /// deleted.
     async fn boot_clone(&mut self, node_id: NodeId, original: u64, event: Event) -> Option<()> {
         let clone = self.spare;
         self.world.with_plan(|plan| plan.unchosen_clone = Some(clone));
@@ -201,7 +203,8 @@ impl Owner {
         Some(())
     }
 
-    /// A deleted machine may have had the same address, so the newest boot with this number counts.
+    /// Chooses machine `number` as the real node. Uses that machine's newest boot, because a
+    /// deleted machine may have had the same address.
     async fn choose(&mut self, node_id: NodeId, number: u64) -> Option<()> {
         let all = self.api.wait_for(|state| Some(clones::machines(state.node(node_id)?))).await;
         let own = all.into_iter().filter(|(_, boot)| boot.bits() >> 64 == u128::from(number));
@@ -210,7 +213,8 @@ impl Owner {
         Some(())
     }
 
-    /// A manager that is still starting refuses even a good request.
+    /// Retries a request until it is accepted, because a manager that is still starting refuses
+    /// even a valid request.
     async fn repeat(&mut self, request: impl Request + Clone) {
         while self.api.insist(request.clone()).await.is_none() {}
     }
@@ -229,7 +233,8 @@ impl Owner {
             .with_catalog(|catalog| catalog.newer = oldest.map(|first| first..=catalog.writes()));
     }
 
-    /// Does what the cluster asks for, until all is well and a new write has reached both standbys.
+    /// Makes the choices that the cluster asks for, until it is healthy and a new write has reached
+    /// both standbys.
     async fn settle(&mut self, wanted: Wanted) {
         let last_write = self.world.with_catalog(|catalog| catalog.writes());
         while !self.world.newest().is_some_and(|state| self.is_well(&state, last_write)) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 const PARTITIONS: [FaultKind; 3] =
     [FaultKind::Partition, FaultKind::InboundPartition, FaultKind::OutboundPartition];
 
-/// A leader with a quorum: its node, its term, and which start of its manager this is.
+/// Identifies a leader with a quorum: its node, its term, and its manager's start count.
 pub(super) type Reign = (u64, u64, u64);
 
 /// The manager that really leads. One that is paused or has no quorum may still believe that it
@@ -33,17 +33,18 @@ pub(super) fn reign(world: &World, cluster: ClusterShape, faults: &ActiveFaults)
 /// Remembers the faults of each node until it has recovered from them.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
-    /// The last time at which each node had a fault, and what kind of contact that left.
+    /// For each node, the last time at which it had a fault, and the `Contact` state that the fault
+    /// caused.
     troubled: BTreeMap<u64, (Duration, Contact)>,
-    /// The last time at which the store showed each node with an announced restart that has not
-    /// ended. Its removal does not shorten the lease that it has got for that.
+    /// For each node, the last time at which the store showed it in an announced restart. Removing
+    /// the node does not shorten the lease that it was granted for the restart.
     held_at: BTreeMap<u64, Duration>,
 }
 
 impl Contacts {
-    /// A fault lasts until the node has got an answer to a later heartbeat, because until then the
-    /// managers can't tell that it is over. It also lasts for a start that the node has begun
-    /// without them.
+    /// Updates each node's contact state. A fault counts as active until the node gets a response
+    /// to a later heartbeat, because until then the managers can't tell that it is over. It also
+    /// stays active during a container start that the node began while out of contact.
     pub(super) fn follow(
         &mut self,
         world: &World,
@@ -113,7 +114,8 @@ impl Contacts {
     }
 }
 
-/// The contact that the present faults leave a node. `None`: it has no fault.
+/// Returns the `Contact` state that the active faults cause for a node, or `None` if it has no
+/// fault.
 fn trouble(node: u64, cluster: ClusterShape, faults: &ActiveFaults) -> Option<Contact> {
     let is_cut = |from, to| {
         let kinds = |one_way| [FaultKind::Partition, one_way];
@@ -127,7 +129,8 @@ fn trouble(node: u64, cluster: ClusterShape, faults: &ActiveFaults) -> Option<Co
     } else if faults.is_halted(node) || managers.clone().all(|manager| is_cut(node, manager)) {
         Some(Contact::Lost)
     } else {
-        // Its heartbeats still arrive, until it gives its session up.
+        // If only packets to the node are blocked, its heartbeats still arrive until it closes its
+        // session.
         managers.all(|manager| is_cut(manager, node)).then_some(Contact::Delayed)
     }
 }

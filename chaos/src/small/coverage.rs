@@ -75,7 +75,7 @@ pub(super) enum Goal {
     Feature(Feature),
     Operation(Accepted),
     Fault(FaultKind),
-    /// An event has fired on this trigger, and not because its wait had run out.
+    /// An event has fired because of this trigger, and not because its wait timed out.
     Trigger(Trigger),
     Outcome(Sighting),
 }
@@ -128,7 +128,7 @@ impl Coverage {
         reached.0.iter().for_each(|goal| *self.0.entry(*goal).or_default() += 1);
     }
 
-    /// The names of all that no run has reached.
+    /// Returns the names of the goals that no run has reached.
     pub fn missing(&self) -> Vec<String> {
         let missing = Goal::all().filter(|goal| !self.0.contains_key(goal));
         missing.map(|goal| format!("{goal:?}")).collect()

@@ -1,6 +1,6 @@
-//! Draws a schedule from a seed.
+//! Generates a random schedule from a seed.
 //!
-//! Each seed uses only a few features and kinds of faults, so that those meet each other often.
+//! Each seed uses only a few features and kinds of faults, so that they interact often.
 
 use super::schedule::{
     Action, ClusterShape, Event, FaultKind, NodeChoice, NodeOperation, Readiness, Schedule,
@@ -76,7 +76,7 @@ impl Dice {
             node_timeout_ms: self.chance(0.1).then(|| self.pick(&[8_000, 30_000])),
         };
         if !global && self.chance(0.1) {
-            // A replica group.
+            // Three replicas with a volume each form a replica group.
             (shape.replicas, shape.volume) = (3, true);
         }
         if shape.awaits_answer() {
@@ -94,7 +94,8 @@ impl Dice {
         };
         let managers = [NodeChoice::Leader, NodeChoice::Leader, NodeChoice::Follower];
         let node = self.pick(if hits_manager { &managers } else { &WORKERS });
-        // Shorter than a lease, about as long as the node timeout, and longer than a fence.
+        // Choose among durations that are shorter than a lease, about as long as the node timeout,
+        // and longer than the fence timeout.
         let (shortest, longest) = match kind {
             FaultKind::TaskCrash => (0, 0),
             FaultKind::TaskHang => (500, 4_000),
@@ -103,7 +104,7 @@ impl Dice {
         Action::Fault(kind, node, self.0.random_range(shortest..=longest))
     }
 
-    /// An operation, and those that make sense only after it.
+    /// Returns a random operation, followed by any operations that make sense only after it.
     fn operations(&mut self, services: &[ServiceShape]) -> Vec<Action> {
         use ServiceOperation::{Canary, EndCanary, Pause, Resume, Rollback, Scale, Tune, Update};
         let index = self.0.random_range(0..services.len());

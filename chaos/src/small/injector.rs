@@ -31,8 +31,8 @@ impl ActiveFaults {
         self.has(node, &WITHOUT_DAEMON) || self.has(node, &[FaultKind::Pause])
     }
 
-    /// Whether packets are held in this direction. A machine without power does not even close its
-    /// streams. The users reach every node.
+    /// Whether packets from `from` to `to` are blocked. A machine without power does not even close
+    /// its streams. The simulated users can always reach every node.
     pub(super) fn is_cut(&self, from: u64, to: u64) -> bool {
         use FaultKind::{InboundPartition, OutboundPartition, Partition, PowerLoss};
         from != USER
@@ -72,7 +72,7 @@ impl Injector {
         self.hosts.step(step, |from, to| faults.is_cut(from, to), is_paused);
     }
 
-    /// Begins a fault. Returns false if it has hit nothing.
+    /// Starts a fault. Returns false if it had nothing to affect.
     pub(super) fn begin(&mut self, kind: FaultKind, node: u64, length: Duration) -> bool {
         let until = self.hosts.now() + length;
         let machine = self.world.machine(node).clone();

@@ -20,14 +20,14 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// From a node's return until it has acted on its assignments.
+/// The time allowed from a node's reconnection until it has acted on its assignments.
 const REACTION: Duration = Duration::from_secs(3);
 
-/// What a replacement may take besides the times of the service's own: the wait for leases, a pull
-/// that fails, and the restart delay.
+/// The time allowed for a replacement, in addition to the times that depend on the service's
+/// settings. It covers the wait for leases, a failed pull, and the restart delay.
 const REPLACEMENT: Duration = Duration::from_secs(10);
 
-/// From a program's exit until the managers know of it, if nothing else has failed.
+/// The time from a program's exit until the managers learn of it, if nothing else has failed.
 const REPORT_DELAY: Duration = Duration::from_millis(300);
 
 /// The observer may notice this much later than the leader that a task has left rotation.
@@ -49,7 +49,7 @@ pub(super) struct Scene<'a> {
 /// What is remembered about a running program.
 #[derive(Debug, Clone, Copy, Default)]
 struct Past {
-    /// It had a request while it was unwanted.
+    /// Whether the program had an open request while its task was due to stop.
     was_awaited: bool,
     stop: Option<StopCause>,
 }
@@ -58,17 +58,18 @@ pub(super) struct ServiceObserver {
     id: ServiceId,
     shape: ServiceShape,
     monitor: Monitor,
-    /// By the task and the start of the program.
+    /// The history of each program, keyed by its task and its start time.
     pasts: BTreeMap<(TaskId, Duration), Past>,
     /// Since when each task has been out of rotation.
     left_at: BTreeMap<TaskId, Duration>,
-    /// The versions that have been wanted. Any other one belongs to a canary.
+    /// The versions that have been the service's desired version. Any other version belongs to a
+    /// canary.
     versions: BTreeSet<u64>,
     /// The programs of a canary, each with the last time at which it has served.
     recent_canaries: BTreeMap<u128, (Duration, Process)>,
     /// A task of a canary runs although the canary has ended.
     has_stray_canary: bool,
-    /// A version that crashes has been wanted since an update was last complete.
+    /// Whether a crashing version has been the desired version since an update last completed.
     has_tried_crashing: bool,
     failover_time: Duration,
     /// The node on which each slot has served last.
@@ -114,7 +115,8 @@ impl ServiceObserver {
         self.follow_canaries(scene.now, &canaries, &mut processes);
         self.has_stray_canary = !canaries.is_empty() && stored.canary().is_none();
         self.note(Sighting::CanaryServed, canaries.iter().any(|it| it.is_in_rotation));
-        // A lower parallelism can't take back the replacements that have begun.
+        // During an update, keep the higher parallelism, because lowering it can't cancel
+        // replacements that have begun.
         let is_idle = matches!(service.rollout, Rollout::None | Rollout::Completed)
             && processes.iter().all(|process| process.is_in_rotation);
         if let Some(last) = self.last.as_ref().filter(|_| !is_idle) {
@@ -161,9 +163,10 @@ impl ServiceObserver {
         });
     }
 
-    /// An update moves on as soon as a task has passed its probe or health check, and only the last
-    /// good task waits for the monitor window (docs/explanations/task-model.md). So a version that
-    /// crashes later may take all other slots. An observation can't say that there is such a check.
+    /// Whether the update is only required to keep one good task. An update proceeds as soon as a
+    /// task passes its probe or health check, and only the last good task waits for the monitor
+    /// window (docs/explanations/task-model.md). So a version that crashes later may take over all
+    /// other slots. An `Observation` can't express that the service has such a check.
     fn has_only_to_keep_one_good_task(&mut self, seen: &Observation) -> bool {
         self.has_tried_crashing &= seen.service.rollout != Rollout::Completed;
         self.has_tried_crashing |= seen.service.version.behavior == Behavior::Crashes;
@@ -214,7 +217,8 @@ impl ServiceObserver {
         }
     }
 
-    /// During a canary the stable version is the wanted one, and no update is under way.
+    /// Describes the stored service for the guarantees. During a canary, the stable version counts
+    /// as the desired one, and no update is in progress.
     fn describe(&mut self, stored: &shoal_model::Service) -> Option<Service> {
         let status = stored.update_status.as_ref().filter(|status| status.canary.is_none());
         let rollout = status.map_or(Rollout::None, |status| match status.state {
@@ -290,7 +294,8 @@ impl ServiceObserver {
         }
         self.pasts.insert(key, past);
         Process {
-            // A restarted container is another program of the same task.
+            // Mix in the start time, so that a restarted container of the same task counts as a new
+            // process.
             task: id.bits() ^ (execution.started_at.as_millis() << 32),
             node,
             slot: if self.shape.global { node } else { container.slot },

@@ -7,10 +7,10 @@ use std::fmt;
 /// What a run has found and reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The first violation of each guarantee by each service, and any other check that has failed.
+    /// The first violation of each guarantee by each service, and any other failed checks.
     pub breaches: Vec<Breach>,
     pub reached: Reached,
-    /// Everything that happened, in one number.
+    /// A hash of all events in the run.
     pub trace_hash: u64,
     pub simulated_ms: u64,
 }

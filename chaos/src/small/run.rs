@@ -71,12 +71,12 @@ struct SmallRun<'a> {
     observers: Vec<ServiceObserver>,
     /// The containers that run, each with its node.
     running: Vec<(u64, Container)>,
-    /// What has happened in the last step.
+    /// The triggers that occurred in the last step, each with its node.
     news: Vec<(Trigger, Option<u64>)>,
     reign: Option<Reign>,
     /// The time of the last observation, and counters that show any change since.
     observed: (Duration, Vec<u64>),
-    /// What the faults so far amount to.
+    /// The kinds of disturbance that the faults so far correspond to.
     disturbances: Vec<Disturbance>,
     /// The guarantees that each service has violated.
     violated: BTreeSet<(usize, Guarantee)>,
@@ -142,8 +142,8 @@ impl<'a> SmallRun<'a> {
         Ok(())
     }
 
-    /// Steps until the cluster has been well and all services `is_done` for the time `calm`, or for
-    /// `limit` at most. Returns whether the services are done.
+    /// Runs until the cluster has been healthy, and `is_done` has been true of all services, for
+    /// the duration `calm`, or for at most `limit`. Returns whether the services are done.
     fn converge(
         &mut self,
         limit: Duration,
@@ -160,7 +160,8 @@ impl<'a> SmallRun<'a> {
                 continue;
             }
             match self.cluster_problem() {
-                // A service that keeps crashing keeps the stores and the networks changing.
+                // Allow extra time past the limit, because a service that keeps crashing keeps
+                // changing the stores and the networks.
                 Some(problem) if self.now() >= end + CALM => {
                     return Err(Breach::unknown(Breach::RECOVERY, problem));
                 }
@@ -213,7 +214,8 @@ impl<'a> SmallRun<'a> {
         self.advance(Duration::from_millis(event.after_ms))
     }
 
-    /// `version` is the number that a new version of a service gets.
+    /// Carries out an action. If it deploys a new version of a service, that version gets the
+    /// number `version`.
     fn fire(&mut self, action: Action, version: u64) {
         self.world.trace().note(format_args!("EVENT {action:?}"));
         let errand = match action {
@@ -290,7 +292,8 @@ impl<'a> SmallRun<'a> {
         let mut counters = Vec::new();
         for (number, machine) in world.machines() {
             let fenced = machine.engine.enforce_deadlines(now_ns);
-            // A daemon can be paused between getting a lease and passing it on.
+            // Skip this check for a halted daemon, which may have been paused after receiving a
+            // lease but before extending its containers' deadlines.
             if !faults.is_halted(number) {
                 killed_without_a_lease(world, number, &fenced, now_ns);
             }
@@ -317,7 +320,8 @@ impl<'a> SmallRun<'a> {
         failed.map_or(Ok(()), |detail| Err(Breach::unknown(Breach::CONSISTENCY, detail)))
     }
 
-    /// Observes by the newest state that any manager has had, because all may be gone by now.
+    /// Observes the services, using the newest state that any manager has had, because all managers
+    /// may be down.
     fn observe(&mut self, has_leader: bool) {
         let Some(state) = self.watch.newest_state() else { return };
         let (world, now) = (&self.world, self.now());
@@ -332,7 +336,8 @@ impl<'a> SmallRun<'a> {
         let (traffic, running) = (&self.traffic, &self.running);
         let services = self.observers.iter_mut().zip(&self.schedule.services);
         let found = Vec::from_iter(services.map(|(observer, shape)| {
-            // Nothing reaches a service without a port or a route through the mesh.
+            // A broken mesh only matters to a service with a published port or a route, because
+            // other services get no traffic through the mesh.
             let mut workers = workers.clone();
             workers.iter_mut().for_each(|it| it.is_unreachable &= shape.port || shape.route);
             let (state, workers) = (&state, &workers);
@@ -367,8 +372,9 @@ impl<'a> SmallRun<'a> {
     }
 }
 
-/// A canary begins an update only when it is promoted, and only a good one is. Tuning is like
-/// scaling up: a new spec that stops no task.
+/// Maps an operation to its kind of disturbance. A canary counts as an update only when it is
+/// promoted, and only good canaries are promoted. Tuning counts as scaling up, because both change
+/// the spec without stopping a task.
 const fn disturbance(operation: Accepted) -> Option<Disturbance> {
     Some(match operation {
         Accepted::GoodUpdate | Accepted::Promotion => Disturbance::GoodUpdate,

@@ -28,20 +28,22 @@ pub(super) use listed;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
-    /// What a saved schedule tests.
+    /// A description of what a saved schedule tests.
     #[serde(default)]
     pub about: String,
     /// The guarantees that a saved schedule is known to violate. Empty: it must pass.
     #[serde(default)]
     pub violates: Vec<String>,
-    /// Decides all that the schedule leaves open, such as the latency of each packet.
+    /// The seed for everything that the schedule does not specify, such as the latency of each
+    /// packet.
     pub seed: u64,
     pub(super) cluster: ClusterShape,
     pub(super) services: Vec<ServiceShape>,
     pub(super) events: Vec<Event>,
 }
 
-/// The managers are the first nodes. Tasks run only on workers.
+/// The size of the cluster. The managers are the lowest-numbered nodes, and tasks run only on
+/// workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterShape {
@@ -73,10 +75,10 @@ pub(super) struct ServiceShape {
     /// It publishes a port, so every node sends it connections.
     pub(super) port: bool,
     pub(super) route: bool,
-    /// How long each request to the route takes. Zero: there are none.
+    /// How long each request to the route takes. Zero means that no requests are sent.
     pub(super) request_ms: u64,
     pub(super) readiness: Readiness,
-    /// Zero: all slots at once.
+    /// How many slots an update replaces at a time. Zero means all.
     pub(super) parallelism: u64,
     pub(super) delay_ms: u64,
     pub(super) monitor_ms: u64,
@@ -84,7 +86,7 @@ pub(super) struct ServiceShape {
     pub(super) rolls_back: bool,
     /// From the start of a program until it answers.
     pub(super) start_ms: u64,
-    /// From its stop signal to its exit.
+    /// The time from a program's stop signal until it exits.
     pub(super) stop_ms: u64,
     /// The service's own node timeout.
     pub(super) node_timeout_ms: Option<u64>,
@@ -138,10 +140,10 @@ pub(super) enum Readiness {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Event {
-    /// It first waits for this, for a limited time.
+    /// The trigger that the event waits for first, for a limited time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) on: Option<Trigger>,
-    /// It then waits for this long.
+    /// An additional delay after the trigger.
     #[serde(default)]
     pub(super) after_ms: u64,
     #[serde(rename = "do")]
@@ -206,7 +208,7 @@ pub(super) enum NodeOperation {
     ForceRemove,
 }
 
-/// Names a node by its part in the run, so that a schedule keeps its meaning if tasks are placed
+/// Selects a node by its role in the run, so that a schedule keeps its meaning if tasks are placed
 /// differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -222,7 +224,7 @@ pub(super) enum NodeChoice {
     IdleWorker,
     /// The worker that the last trigger was about.
     OfTrigger,
-    /// The worker that an event has named last.
+    /// The worker that an event selected most recently.
     SameWorker,
 }
 

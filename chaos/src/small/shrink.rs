@@ -52,7 +52,8 @@ fn simpler(schedule: &Schedule) -> Vec<Schedule> {
     all
 }
 
-/// Each takes one feature from a service. The second argument is a service without features.
+/// Functions that each remove one feature from a service. The second argument is a service without
+/// features.
 const SIMPLIFICATIONS: [fn(&mut ServiceShape, ServiceShape); 16] = [
     |it, _| it.global = false,
     |it, _| it.replicas = it.replicas.saturating_sub(1).max(1),
@@ -89,8 +90,8 @@ fn delete_service(schedule: &mut Schedule, deleted: usize) {
     });
 }
 
-/// Whether Shoal can find out about every program that does not answer, and each canary suits its
-/// service. If not, the schedule would fail for that reason alone.
+/// Whether Shoal can detect every unresponsive program in the schedule, and every canary is on a
+/// service that allows one. Otherwise the schedule would fail for that reason alone.
 fn is_fair(schedule: &Schedule) -> bool {
     use ServiceOperation::{Canary, Update};
     schedule.services.iter().enumerate().all(|(index, shape)| {

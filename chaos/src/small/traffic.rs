@@ -17,8 +17,8 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    /// Notes the leases. The requests of a proxy whose node has a fault or no lease are forgotten,
-    /// because the managers can't hear of them.
+    /// Records the nodes' leases. Discards the requests of a proxy whose node has a fault or no
+    /// lease, because the managers can't learn of them.
     pub(super) fn follow(&mut self, world: &World, contacts: &Contacts, now: Duration) {
         for (number, machine) in world.machines() {
             let (until, lapsed_at) = self.leases.entry(number).or_default();
@@ -31,10 +31,10 @@ impl Traffic {
         }
     }
 
-    /// The nodes with a lease that send new connections to a task, which has left rotation at
-    /// `left_at`. As in the large scenario, the managers need not wait for longer than a lease, nor
-    /// for a node that has been without one since. A node that was removed reaches no task, because
-    /// the others drop it from the overlay.
+    /// Returns the nodes with a lease that still send new connections to a task that left rotation
+    /// at `left_at`. As in the large scenario, the managers need not wait longer than one lease,
+    /// nor for a node whose lease has lapsed since then. A removed node is excluded, because the
+    /// other nodes drop it from the overlay.
     pub(super) fn senders(
         &self,
         world: &World,

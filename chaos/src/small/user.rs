@@ -32,7 +32,7 @@ const REMOVAL_DEADLINE: Duration = Duration::from_secs(30);
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Something that the user has to do.
+/// An operation that the simulated user must carry out.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Errand {
     Create(usize, ServiceShape),
@@ -42,16 +42,17 @@ pub(super) enum Errand {
     HeartbeatMs(u64),
 }
 
-/// What the user and the run tell each other.
+/// The state that the simulated user shares with the test driver.
 #[derive(Debug, Default)]
 pub(super) struct Desk {
-    /// The first one is being carried out.
+    /// The queue of operations. The first is in progress.
     pub(super) errands: VecDeque<Errand>,
     /// The manager that really leads.
     pub(super) leader: Option<u64>,
     /// The operations that may have taken effect, each with its service if it has one.
     pub(super) operations: Vec<(Accepted, Option<usize>)>,
-    /// The current errand, from when it is sent, because its effect can come before the answer.
+    /// The operation in progress. It is recorded when it is sent, because it can take effect before
+    /// the response arrives.
     pub(super) sent: Option<(Accepted, Option<usize>)>,
 }
 
@@ -83,8 +84,9 @@ struct User {
 }
 
 impl User {
-    /// Returns whether the errand is over: done, refused, or pointless in the present state. Each
-    /// attempt reads the state again, so one whose answer was lost is not repeated.
+    /// Tries an operation once, and returns whether it is finished: done, refused, or pointless in
+    /// the current state. Each attempt rereads the state, so an operation whose response was lost
+    /// is not repeated.
     async fn attempt(&self, errand: Errand) -> bool {
         let world = &self.api.world;
         let Some(state) = world.newest() else { return false };

@@ -1,5 +1,5 @@
-//! The part of a simulated daemon that gets orders about volumes from the leader, has them carried
-//! out, and reports.
+//! The part of a simulated daemon that receives volume orders from the leader, executes them, and
+//! reports the results.
 
 use super::worker::{Transfer, Worker};
 use crate::engine::FakeEngine;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Time between two standby copies of a volume.
 pub(crate) const COPY_PERIOD: Duration = Duration::from_secs(3);
 
-/// Time between two looks at the disk, unless new orders come.
+/// The interval between two checks of the disk, unless new orders arrive sooner.
 const LOOK_PERIOD: Duration = Duration::from_millis(300);
 
 /// Milliseconds until the node has acted on an order.
@@ -47,12 +47,14 @@ struct Findings {
     found: Vec<FoundData>,
 }
 
-/// It lives as long as its daemon. Clones share it.
+/// Manages the volumes of a simulated node for the lifetime of its daemon. Clones share the same
+/// state.
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     world: World,
     number: u64,
-    /// `None` until a leader has sent any. Without a leader the last ones stay in force.
+    /// The latest volume orders, or `None` until a leader has sent any. They stay in effect while
+    /// there is no leader.
     orders: watch::Sender<Option<Arc<Orders>>>,
 }
 
@@ -61,7 +63,8 @@ impl Supervisor {
         Self { world, number, orders: watch::Sender::new(None) }
     }
 
-    /// Follows the leader with which the agent has its session, until dropped.
+    /// Receives orders from whichever leader the agent has a session with, until the future is
+    /// dropped.
     pub(crate) async fn run(self, own: NodeId, mut session: watch::Receiver<SessionState>) {
         let found = self.engine().with_volumes(|disk| disk.found());
         let findings = watch::Sender::new(Findings { reports: Vec::new(), found });
@@ -185,7 +188,8 @@ impl Supervisor {
         Findings { reports, found: self.engine().with_volumes(|disk| disk.found()) }
     }
 
-    /// Sends data in the background. A transfer that fails is made up for by the next.
+    /// Sends data in the background. A failed transfer is not retried, because the next transfer
+    /// makes up for it.
     fn send(&self, order: &VolumeOrder, node_id: NodeId, transfer: Transfer) {
         let peer = order.peers.iter().find(|peer| peer.node_id == node_id);
         let Some(number) = peer.and_then(|peer| node_at(peer.addr)) else { return };
@@ -208,8 +212,8 @@ impl Supervisor {
     }
 }
 
-/// Removes the staged data and the copies that no order needs, and opens the volumes that none
-/// guards.
+/// Removes the staged data and standby copies that no order needs, and allows writes again to the
+/// volumes that no order restricts.
 fn tidy(disk: &mut VolumeDisk, Orders { own, volumes }: &Orders) {
     disk.staged.retain(|operation, staged| {
         let sealed = staged.is_sealed.then_some(staged.marker);

@@ -1,4 +1,5 @@
-//! The users of three databases, each of whom begins one operation on its volume after the other.
+//! The simulated users of three databases. Each runs one operation after another on its database's
+//! volume.
 
 use super::supervisor::COPY_PERIOD;
 use crate::api::Api;
@@ -22,7 +23,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The ids of the databases' services follow this one.
+/// The base from which the databases' service ids are numbered.
 const FIRST_ID: u128 = 3_000_000;
 
 /// How long a primary node stays away if its volume does not fail over.
@@ -90,8 +91,8 @@ impl Database {
         let mut spec = specs::service(name.clone(), ServiceMode::Replicated { replicas: 1 });
         spec.task.container.mounts.push(specs::volume_mount(name.clone()));
         spec.volumes.insert(name, self.policy());
-        // Both databases with copies may lose their primary nodes at once, which must not cost the
-        // quorum.
+        // Keep the databases with standby copies off the managers. Both may lose their primary
+        // nodes at once, which must not cost the Raft quorum.
         let managers = (1..=CANDIDATES).filter(|_| self != Self::BackedUp);
         let barred = managers.chain([LEAVER]).map(|node| format!("node.hostname!={}", host(node)));
         spec.task.placement.constraints.extend(barred);
@@ -196,8 +197,9 @@ impl User {
         (volume.status.operation.is_none() && is_protected && has_written).then(|| volume.clone())
     }
 
-    /// The volume, if it has failed over to a copy on a node where its service may not run. A node
-    /// that joins again can get a copy under a substitute name, and then get its barred name back.
+    /// Returns the volume if it has failed over to a node that its service's constraints exclude.
+    /// This can happen when a node rejoins under a substitute name, receives a copy, and then gets
+    /// its excluded name back.
     fn volume_on_barred_node(&self, state: &State) -> Option<Volume> {
         let volume = self.volume(state).filter(|volume| volume.status.operation.is_none())?;
         let is_barred = !placement_admits(
@@ -209,7 +211,8 @@ impl User {
         (is_barred && has_failed_over && !has_written).then(|| volume.clone())
     }
 
-    /// Waits until the volume is at rest. One on a barred node is moved, as its task advises.
+    /// Waits until the volume is idle. If it is on a node that the service's constraints exclude,
+    /// moves it, as its task's status advises.
     async fn await_rest(&mut self) -> Volume {
         loop {
             let find = |state: &State| {
@@ -245,7 +248,7 @@ impl User {
         }
     }
 
-    /// Restores the last backup, and asks for the one that the next restore takes.
+    /// Restores the last backup, and requests a new backup for the next restore to use.
     async fn restore(&mut self, volume: &Volume) {
         let id = self.new_id();
         self.api.insist(BackUpVolume { volume_id: volume.id, id, applies_to_earlier: false }).await;
@@ -259,8 +262,8 @@ impl User {
         self.replace(volume, DataSource::Backup { repository: repository(), choice }).await;
     }
 
-    /// Takes the primary node offline until the volume has failed over. The user says that it is
-    /// off only while that is true.
+    /// Takes the primary node offline until the volume has failed over. The user confirms that the
+    /// node is powered off only while it really is.
     async fn lose_holder(&mut self, volume: &Volume) {
         let world = self.api.world.clone();
         let Some(holder) = world.number_of(volume.node_id) else { return };
@@ -285,7 +288,8 @@ impl User {
     }
 }
 
-/// The leader chooses the target.
+/// Builds a request to replace a volume's data, leaving the choice of the target node to the
+/// leader.
 pub(crate) const fn request(
     volume: &Volume,
     id: OperationId,

@@ -20,14 +20,15 @@ pub(crate) struct VolumeWatch {
     next_write: Duration,
     /// The volumes that have an operation.
     busy: BTreeSet<VolumeId>,
-    /// What the trace has last said about each volume.
+    /// The summary of each volume that was last written to the trace.
     outlines: BTreeMap<VolumeId, String>,
     /// When each volume's last operation ended.
     ended_at: BTreeMap<VolumeId, Duration>,
 }
 
 impl VolumeWatch {
-    /// At no instant do two containers run on the volume of one database, on whichever nodes.
+    /// Checks that two containers never run on one database's volume at the same time, on any
+    /// nodes.
     pub(crate) fn look_at_containers(&mut self, world: &World) {
         self.writers.clear();
         for (number, machine) in world.machines() {
@@ -70,7 +71,7 @@ impl VolumeWatch {
         })
     }
 
-    /// Every database that runs makes a write, if one is due.
+    /// Makes each running database write, if a write is due.
     pub(crate) fn write(&mut self, world: &World, now: Duration) {
         if now < self.next_write {
             return;
@@ -89,7 +90,7 @@ impl VolumeWatch {
     }
 }
 
-/// Newer data is never overwritten by older.
+/// Checks that newer data is never overwritten by older data.
 pub(crate) fn check_newer_data(world: &World) {
     let Some(newer) = world.with_catalog(|catalog| catalog.newer.clone()) else { return };
     let is_kept = world.machines().any(|(_, machine)| {
@@ -100,7 +101,7 @@ pub(crate) fn check_newer_data(world: &World) {
     }
 }
 
-/// What a reader of the trace needs to know about a volume.
+/// Returns a summary of a volume's state for the trace.
 fn outline(world: &World, volume: &Volume) -> String {
     let number = |id| world.number_of(id).unwrap_or(0);
     let copies: Vec<u64> = volume.whole_copies().map(|(id, _)| number(id)).collect();

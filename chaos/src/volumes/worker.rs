@@ -1,5 +1,5 @@
-//! What a simulated node does about one order. Like a real one, it compares the order with its
-//! disk, and does what is missing.
+//! Executes one volume order on a simulated node. Like a real node, it compares the order with its
+//! disk, and performs the missing steps.
 
 use crate::volume_disk::{Content, LocalVolume, Snapshot, Staged, VolumeDisk};
 use crate::world::World;
@@ -27,7 +27,7 @@ pub(super) struct Transfer {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Purpose {
     StandbyCopy,
-    /// A pass of a move while the tasks run.
+    /// A copy pass of a move, made while the tasks are still running.
     EarlyPass(OperationId),
     LastPass(OperationId),
 }
@@ -91,23 +91,24 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// The standby that, by the record, has newer data than this node has of the present epoch.
+    /// Returns the standby that, according to the volume's record, has newer data of the current
+    /// epoch than this node.
     fn newer_copy(&self) -> Option<NodeId> {
         let volume = self.volume();
         let local = self.disk.local.get(&volume.name)?;
         newer_copy(volume, &local.sent).filter(|_| is_present_data(volume, local.marker))
     }
 
-    /// What a primary node that was reverted to a snapshot knows of its transfers to the standby
-    /// with the newer copy.
+    /// On a primary node that was reverted to a snapshot, returns the serial of its last recorded
+    /// transfer to the standby with the newer copy.
     fn sent_in_doubt(&self) -> Option<Serial> {
         let volume = self.volume();
         let standby = volume.newer_copy().filter(|_| volume.node_id == self.own)?;
         self.disk.local.get(&volume.name)?.sent.get(&standby).copied()
     }
 
-    /// Puts the staged data of this epoch in place, if there is any. False: a container is in the
-    /// way.
+    /// Activates the staged data of this epoch, if there is any. Returns false if a running
+    /// container prevents that.
     fn activate(&mut self) -> bool {
         let volume = self.volume();
         let marker = marker_of(volume);
@@ -128,8 +129,8 @@ impl<'a> Worker<'a> {
         true
     }
 
-    /// Renames the local volume, which gets `marker` if it has none. False: it is only closed,
-    /// because a container runs on it.
+    /// Retains the local volume under another name, with `marker` if it has no generation marker.
+    /// If a container still runs on it, only closes it to new writers and returns false.
     fn set_aside(&mut self, marker: GenerationMarker) -> bool {
         let name = &self.volume().name;
         let Some(local) = self.disk.local.get_mut(name) else { return true };
@@ -144,7 +145,8 @@ impl<'a> Worker<'a> {
         true
     }
 
-    /// If the node has the data: writes its generation marker, guards it and backs it up.
+    /// If this node has the volume's current data, writes its generation marker, sets which
+    /// containers may write to it, and backs it up.
     fn hold(&mut self) -> Option<Held> {
         let volume = self.volume();
         let is_behind = self.newer_copy().is_some();
@@ -170,8 +172,8 @@ impl<'a> Worker<'a> {
         Some(Held { layout: Layout::Btrfs, is_fenced, backup, ..Held::default() })
     }
 
-    /// Sets the data of an earlier epoch aside, or removes it. Returns what the report says, once
-    /// that is done.
+    /// Retains or removes the data of an earlier epoch. Once that is done, returns the entry for
+    /// the report.
     fn settle(&mut self, former: &FormerData) -> Option<(u64, Option<String>)> {
         let volume = self.volume();
         let marker = GenerationMarker { volume_id: volume.id, epoch: former.epoch };
@@ -196,7 +198,8 @@ impl<'a> Worker<'a> {
         Some((former.epoch, aside))
     }
 
-    /// The target's part of an operation. `None`: there is nothing to report yet.
+    /// Performs the target node's part of an operation. Returns `None` if there is no progress to
+    /// report yet.
     fn stage(&mut self, operation: &Operation) -> Option<Progress> {
         if let Some(staged) = self.disk.staged.get(&operation.id) {
             let is_finished = operation.source == DataSource::Holder && staged.is_sealed;
@@ -226,8 +229,8 @@ impl<'a> Worker<'a> {
         self.disk.stage(operation, Staged { content, marker, is_sealed });
     }
 
-    /// What the primary node sends now, and to whom. It offers a move's data until the order
-    /// changes.
+    /// Returns the transfers that the primary node must send, each with its destination. A move's
+    /// data is offered repeatedly until the order changes.
     pub(super) fn transfers(&self, are_copies_due: bool) -> Vec<(NodeId, Transfer)> {
         let volume = self.volume();
         let local = self.disk.local.get(&volume.name);
@@ -261,8 +264,8 @@ impl<'a> Worker<'a> {
         copies.chain(pass).map(|(node_id, purpose)| (node_id, transfer(purpose))).collect()
     }
 
-    /// Gives a transfer to a standby its serial, and notes that. `None`: the standby, whose copy is
-    /// from the transfer `received`, has newer data.
+    /// Assigns and records a serial for a transfer to a standby. `received` is the serial of the
+    /// standby's current copy. Returns `None` if that copy is newer than this node's data.
     pub(super) fn number(
         &mut self,
         mut transfer: Transfer,
@@ -278,8 +281,8 @@ impl<'a> Worker<'a> {
         Some(transfer)
     }
 
-    /// Takes data from the primary node, if the node's own order agrees. Transfers may overtake
-    /// each other.
+    /// Accepts data from the primary node, if this node's own order allows it. Transfers may arrive
+    /// out of order.
     pub(super) fn receive(&mut self, transfer: Transfer) {
         let volume = self.volume();
         if transfer.epoch != volume.epoch || !expects(self.order, self.own, transfer.method()) {

@@ -4,14 +4,14 @@ use crate::world::World;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The shortest stretch of a day. Each loop of the leader makes a full pass in it, and so notices
-/// the date.
+/// The minimum running time of a simulated day. It lets each of the leader's control loops make a
+/// full pass, and so notice the new date.
 pub(super) const STRETCH_MIN: Duration = Duration::from_secs(31);
-/// How long the team's work may take, and then again how long the cluster may take to be well.
+/// The time limit for the team's daily work. The cluster then has the same time again to converge.
 pub(super) const PATIENCE: Duration = Duration::from_secs(150);
 pub(super) const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The programs of jobs end after a moment.
+/// Makes the programs of jobs finish shortly after they start.
 pub(super) async fn complete_jobs(world: World) {
     loop {
         sleep(LOOK_PERIOD).await;

@@ -13,22 +13,23 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// The first three are the managers.
+/// The number of nodes. The first three are the managers.
 pub(super) const NODES: u64 = 5;
 /// A person who logs in on the first day, and never again.
 pub(super) const OWNER: &str = "owner";
 /// The lifetime of the token that is made each week.
 pub(super) const TOKEN_DAYS: u32 = 30;
 
-/// A certificate of 90 days is due 18 days before its end at the latest. A node needs two stretches
-/// to notice the date.
+/// The least remaining lifetime that a node's certificate may have. A 90-day certificate is due for
+/// renewal at least 18 days before it expires, and a node needs two simulated days to notice the
+/// date.
 const LIFE_LEFT_MIN: Duration = DAY.saturating_mul(14);
 
 pub(super) fn token_name(day: u64) -> String {
     format!("token{day:03}")
 }
 
-/// The rules that don't hold now, each with what was seen instead. Days count from 0.
+/// Returns the rules that are currently violated, each with what was observed. Days count from 0.
 pub(super) fn breaches(world: &World, day: u64) -> Vec<(&'static str, String)> {
     let states: Vec<_> = world.wanted_managers().into_iter().map(|one| world.state(one)).collect();
     let state = match &states[..] {
@@ -93,7 +94,7 @@ impl Evening<'_> {
             version == Some((day + 1, DeploymentState::Completed)),
             version,
         );
-        // The first midnight comes after the first day.
+        // The job has not run on day 0, because the first midnight comes at the end of that day.
         let report = state.service_by_name("shop_report");
         let run =
             report.and_then(|report| report.runs.log.last()).map(|run| (run.number, run.state));
@@ -129,8 +130,8 @@ impl Evening<'_> {
             );
             let has_root = identity.as_ref().map(|identity| identity.root_der()) == root;
             self.require("all nodes have the current root", has_root, number);
-            // The first week may be a part of one. A rotation is left out if it is due while the
-            // leader or the node restarts.
+            // Allow one rotation more or less. The first week may be partial, and a rotation is
+            // skipped if it is due while the leader or the node restarts.
             let weeks = self.day / 7;
             let rotations = self.world.machine(number).overlay.key_rotations();
             let is_weekly = (weeks.saturating_sub(1)..=weeks + 1).contains(&rotations);
@@ -172,7 +173,7 @@ impl Evening<'_> {
             })
         };
         self.require("a person's login lasts", is_valid(OWNER, CredentialKind::Certificate), ());
-        // On its last day, a token ends at some time of the day.
+        // A token expires at some point during its last day, so accept either result on that day.
         for made in (0..=self.day).step_by(7) {
             let age = self.day - made;
             let is_right = age == u64::from(TOKEN_DAYS)

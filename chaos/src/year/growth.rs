@@ -1,4 +1,5 @@
-//! The sizes of everything that is kept, on each evening, and whether they have grown.
+//! Measures the size of all retained state at the end of each day, and checks that it does not keep
+//! growing.
 
 use crate::world::World;
 use shoal_model::codec;
@@ -10,7 +11,8 @@ use std::fmt;
 /// it has passed.
 const WARM_UP_DAYS: usize = 40;
 
-/// Numbers take more bytes as they get larger. Counts of objects must not grow at all.
+/// The growth allowed for sizes in bytes, because larger numbers take more bytes. Counts of objects
+/// must not grow at all.
 const BYTES_SLACK_PERCENT: usize = 2;
 const BYTES_SLACK: usize = 64;
 
@@ -54,7 +56,7 @@ impl Growth {
         })
     }
 
-    /// What is larger in the last quarter than in the first half.
+    /// Returns the sizes that are larger in the last quarter of the run than in its first half.
     pub(super) fn findings(&self) -> Vec<String> {
         if self.0.len() / 4 < WARM_UP_DAYS {
             return Vec::new();

@@ -1,13 +1,13 @@
 //! A year in the life of a small shop, without faults: nothing may grow, expire or restart.
 //!
-//! A year has too many heartbeats to simulate. So each day is a stretch of normal running that
-//! begins at midnight, and then the wall clocks of all machines leap to the next midnight. Whatever
-//! follows the calendar sees a whole year, and so do the leader's loops. A timer that merely sleeps
-//! sees only the stretches, which add up to about four hours.
+//! A year has too many heartbeats to simulate. So each day runs normally for a short time from
+//! midnight, and then the wall clocks of all machines leap to the next midnight. Calendar-based
+//! logic and the leader's control loops see a whole year. A timer that merely sleeps sees only the
+//! running time, which adds up to about four hours.
 //!
-//! `shop` has the stacks, `day` the pace, and `team` what people do each day. `evening` has what
-//! must hold when a day ends, and `growth` measures and checks the sizes. `wrong_clocks` is a short
-//! run of the same shop, with clocks that jump.
+//! `shop` defines the stacks, `day` the timing of a day, and `team` the daily user actions.
+//! `evening` has the checks at the end of each day, and `growth` measures and checks the sizes.
+//! `wrong_clocks` is a short run of the same shop, with clocks that jump.
 
 mod day;
 mod evening;
@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// steps here are idle.
 const STEP: Duration = Duration::from_millis(50);
 
-/// What has been seen so far.
+/// The results collected so far in the run.
 #[derive(Default)]
 struct Diary {
     growth: Growth,
@@ -75,7 +75,7 @@ fn run<F: Future<Output = turmoil::Result> + 'static>(
 ) -> Result<Vec<String>, Failure> {
     let directory = data_roots(seed)?;
     let world = World::new(seed, trace, directory.path());
-    // Every wait of a day has a limit of its own.
+    // The overall time limit can be generous, because each wait within a day has its own limit.
     let mut sim = network(seed, STEP, DAY * 365);
     for number in 1..=NODES {
         let world = world.clone();
@@ -134,7 +134,8 @@ async fn live(world: World, days: u64, diary: Arc<Mutex<Diary>>) -> turmoil::Res
     Ok(())
 }
 
-/// Waits until all rules hold that have held so far, and then measures.
+/// Waits until every rule that has not been violated before holds again, and then measures the
+/// sizes.
 async fn end_day(world: &World, day: u64, diary: &Mutex<Diary>) {
     let deadline = Instant::now() + PATIENCE;
     let breaches = loop {

@@ -121,7 +121,7 @@ impl Release<'_> {
     }
 }
 
-/// The bits of an id that a client chooses for something on that day.
+/// Returns the bits of the client-chosen id for the object `name` on `day`.
 pub(super) fn unique(day: u64, name: &str) -> u128 {
     let digest = shoal_transport::ca::sha256(format!("{day} {name}").as_bytes());
     digest.iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))

@@ -47,7 +47,8 @@ impl Team {
         if day % 90 == 5 {
             self.rotate_keys().await;
         }
-        // Every node must renew its certificate automatically several times between two new roots.
+        // Rotate the root CA rarely, so that every node must renew its certificate automatically
+        // several times in between.
         if day % 300 == 10 {
             self.update_cluster(|request| request.spec.force_rotate += 1).await;
         }
@@ -187,8 +188,8 @@ impl Team {
         self.must(request).await;
     }
 
-    /// Restarts a daemon, as an upgrade does. It must do with the certificate and the keys that it
-    /// finds on its disk.
+    /// Restarts a daemon, as an upgrade does. It must start with only the certificate and the keys
+    /// on its disk.
     async fn restart(&self, number: u64) {
         // The leader must have noticed the new date. Otherwise the restart would hide a whole day
         // from its schedules.
@@ -199,7 +200,7 @@ impl Team {
         self.api.wait_for(|_| world.agent(number)?.lease()).await;
     }
 
-    /// Without faults, no request has a reason to fail.
+    /// Sends a request that must succeed, because this run has no faults.
     async fn must<R: Request + Clone>(&mut self, request: R) {
         if let Err(err) = self.api.decide(request).await {
             let (day, name) = (self.day, std::any::type_name::<R>());

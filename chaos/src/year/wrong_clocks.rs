@@ -24,7 +24,8 @@ pub(super) async fn live(world: World) -> turmoil::Result {
         for days in JUMPS_IN_DAYS {
             let what = format!("the clocks of nodes {nodes:?} jump by {days} days");
             let jump = async {
-                // The first new task runs, and has yet to prove itself.
+                // Wait until the release's first new task has started, so that the clocks jump
+                // before the task has proved healthy.
                 while count(&world, "shop_web").0 <= WEB_REPLICAS * releases {
                     sleep(Duration::from_millis(50)).await;
                 }

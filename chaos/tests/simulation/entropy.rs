@@ -1,9 +1,9 @@
-//! The system's randomness, replaced for this process by one that follows from nothing but the
-//! order of the calls.
+//! Replaces the system's random number source in this process with a deterministic one, which
+//! depends only on the order of the calls.
 //!
-//! The order of the standard library's hash maps and the order in which tokio polls the branches of
-//! a `select!` come from it, below everything that takes a seed. Keys and salts made from it are as
-//! predictable as all else here.
+//! This source determines the iteration order of the standard library's hash maps, and the order in
+//! which tokio polls the branches of a `select!`. The simulation's seed controls neither. Keys and
+//! salts generated from it are predictable too.
 
 use std::arch::asm;
 use std::cell::Cell;
@@ -22,7 +22,7 @@ thread_local! {
 // defines here.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
-    // A probe for the system call has no buffer.
+    // A call that only tests whether `getrandom` is available passes no buffer.
     if len == 0 {
         return 0;
     }
@@ -74,7 +74,7 @@ unsafe extern "C" fn syscall(
     -1
 }
 
-/// SplitMix64: neighbours give unrelated numbers.
+/// The SplitMix64 mixing function: consecutive inputs give unrelated outputs.
 const fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

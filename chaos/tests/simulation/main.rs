@@ -19,7 +19,8 @@ use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 
 /// The large seeds that have found a bug. CI runs the first, and the long suite the others.
 const SEEDS: &[u64] = &[
-    // A node got its name back, and that barred a database from its data.
+    // A node got its original name back, and a placement constraint then kept a database away from
+    // its data.
     1000,
     // A task was stopped without a drain, because its node had just come back.
     1_798_837_975_890,
@@ -27,13 +28,15 @@ const SEEDS: &[u64] = &[
     1_798_837_975_892,
     // A task was stopped while a node that was leaving still sent it connections.
     1_798_844_955_538,
-    // A deposed leader had a node remove the task that its successor had started there.
+    // A deposed leader made a node remove a task that the new leader had started on it.
     1_798_946_375_109,
     // A manager that was catching up made all nodes forget the other managers.
     1_799_029_050_577,
-    // A volume failed over to a node that had got its barred name back, and nobody moved it.
+    // A volume failed over to a node that a placement constraint excluded once it got its name
+    // back, and nobody moved the volume.
     1_799_039_179_314,
-    // A new leader let a replaced task drain, so its node started it again beside its replacement.
+    // A new leader allowed connection draining for a replaced task, so its node restarted the task
+    // alongside its replacement.
     1_799_062_361_018,
 ];
 
@@ -46,7 +49,8 @@ fn one_seed() {
     let seed = number("SHOAL_SEED").expect("SHOAL_SEED is set");
     let summary = run(move |trace| {
         let summary = simulate(seed, trace.clone())?;
-        // The console has a test of its own, so the fixed seeds are spared that time.
+        // Skip the console scenario for the fixed seeds to save time, because it has a test of its
+        // own.
         if !SEEDS.contains(&seed) && seed != SEED_TWICE {
             simulate_console(seed, trace)?;
         }
@@ -170,7 +174,7 @@ fn number<T: std::str::FromStr>(variable: &str) -> Option<T> {
 /// Yields seeds that no run has had, for `SHOAL_MINUTES`. `SHOAL_SEED` sets the first one.
 fn new_seeds() -> impl Iterator<Item = u64> + Send {
     let length = Duration::from_mins(number("SHOAL_MINUTES").expect("SHOAL_MINUTES is set"));
-    // This process has no randomness, so the clock gives the first seed.
+    // Take the first seed from the clock, because this process's random numbers are deterministic.
     let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
     let begun = Instant::now();
     (number("SHOAL_SEED").unwrap_or(now)..).take_while(move |_| begun.elapsed() < length)
@@ -180,7 +184,7 @@ fn cores() -> usize {
     thread::available_parallelism().unwrap().get()
 }
 
-/// A panic in any task ends the process, as it ends a real daemon.
+/// Runs a schedule. A panic in any task ends the process, as it would end a real daemon.
 fn run_schedule(schedule: Schedule) -> small::Report {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -55,7 +55,7 @@ pub(crate) struct Findings {
     failures: BTreeMap<u64, Breach>,
 }
 
-/// Runs the schedules of these seeds, so many at a time, and prints what they have reached.
+/// Runs the schedules of these seeds in parallel, and prints the goals that they have reached.
 pub(crate) fn search(seeds: impl Iterator<Item = u64> + Send, at_a_time: usize) -> Findings {
     let (findings, begun) = (Mutex::new(Findings::default()), Instant::now());
     for_each(seeds, at_a_time, |seed| {
@@ -116,8 +116,8 @@ pub(crate) fn shrink_and_save(schedule: Schedule, breach: &Breach) {
     println!("{shrunk}repeat it with `cargo xtask simulate replay {}`", path.display());
 }
 
-/// How the report differs from what the schedule expects. One that expects a violation may have
-/// known ones besides.
+/// Returns how the report differs from the schedule's expected result, if it does. A schedule that
+/// expects a violation may also have other known violations.
 pub(crate) fn evaluate(schedule: &Schedule, report: &Report) -> Option<String> {
     let is_saved_to_pass = !schedule.about.is_empty() && schedule.violates.is_empty();
     let is_expected =

@@ -1,4 +1,5 @@
-//! Runs large seeds, each in a process of its own, so that nothing of one run reaches another.
+//! Runs seeds of the large simulation, each in its own process, so that runs can't affect each
+//! other.
 
 use parking_lot::Mutex;
 use std::process::Command;
@@ -8,7 +9,7 @@ use std::thread;
 /// of it.
 const CPU_SECONDS_MAX: u32 = 900;
 
-/// Runs the seeds, so many at a time, and prints each result. Fails at the end if any has failed.
+/// Runs the seeds in parallel, and prints each result. Fails at the end if any run has failed.
 pub(crate) fn check_all(seeds: impl Iterator<Item = u64> + Send, at_a_time: usize) {
     let (passed, failed) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
     for_each(seeds, at_a_time, |seed| {
@@ -45,7 +46,7 @@ pub(crate) fn run(seed: u64) -> Result<String, String> {
     }
 }
 
-/// Calls `act` for each item, on so many threads.
+/// Calls `act` for each item, on the given number of threads.
 pub(crate) fn for_each<T>(
     items: impl Iterator<Item = T> + Send,
     threads: usize,

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-/// What git knows about the files around a Compose file. Without git, no file is tracked.
+/// Git's information about the directory that contains a Compose file. If git is unavailable, no
+/// file counts as tracked.
 #[derive(Debug, Default)]
 pub(crate) struct Checkout {
     /// The real paths of the tracked files, and of the directories above them.
@@ -37,9 +38,9 @@ impl Checkout {
     /// An untracked file, such as a key, never gains permissions.
     pub(crate) fn mode(&self, path: &Path, kind: Kind, mode: u32) -> u32 {
         let own = match kind {
-            // Only macOS gives a link a mode of its own.
+            // Use a fixed mode for symlinks, because their mode can vary only on macOS.
             Kind::Symlink => return 0o777,
-            // Directories inherit the setgid bit.
+            // Clear the setgid bit, because directories inherit it from their parent.
             Kind::Directory => mode & !0o2000,
             _ => mode,
         };

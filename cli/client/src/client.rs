@@ -72,11 +72,12 @@ pub(crate) struct Client {
     far_end: Option<FarEnd>,
     /// A restriction that the daemon enforces on this client, beyond the user's own permissions.
     limit: Option<Limit>,
-    /// Shared with the clones of this client that its requests contain.
+    /// Whether the daemon has responded to any request. Each request contains a clone of this
+    /// client, and all clones share this flag.
     has_had_answer: Arc<AtomicBool>,
 }
 
-/// Where the requests of a client go.
+/// The destination of a client's requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
     /// Requests go to the client's `dialer`, a machine that the user has named.
@@ -96,7 +97,7 @@ impl Client {
         Ok(Self { debug, ..Self::by(context, dialer) })
     }
 
-    /// A client for the machine of a stored context, whatever the environment says.
+    /// Creates a client for the machine of a stored context, ignoring the environment variables.
     pub(crate) fn of_context(name: &str) -> Result<Self> {
         let dialer = Dialer::new(&context::Context::load(name)?.endpoint())?;
         Ok(Self::by(name.to_owned(), Arc::new(dialer)))
@@ -153,7 +154,8 @@ impl Client {
         Self { target: Target::Cluster, ..self.clone() }
     }
 
-    /// Undoes [`Self::of_cluster`].
+    /// Returns a client whose requests go to the machine that the user has named. The inverse of
+    /// [`Self::of_cluster`].
     pub(crate) fn of_machine(&self) -> Self {
         Self { target: Target::Machine, ..self.clone() }
     }
@@ -199,7 +201,7 @@ impl Client {
         }
     }
 
-    /// The managers, if this client chooses among them.
+    /// Returns the cluster's managers, if this client may send its requests to any of them.
     fn choice(&self) -> Option<&Arc<Managers>> {
         self.managers.as_ref().filter(|_| self.target == Target::Cluster)
     }
@@ -243,7 +245,8 @@ impl Client {
         }
     }
 
-    /// Opens one more tunnel to the task or the builder of this client, and closes it.
+    /// Checks that this client's task or builder is reachable, by opening an extra tunnel to it and
+    /// closing it again.
     pub(crate) async fn try_tunnel(&self) -> Result<()> {
         let Some(far_end) = &self.far_end else { return Ok(()) };
         self.tunnel_to(far_end).await.map(drop)
@@ -278,7 +281,7 @@ impl Client {
             return Ok(Some(Role::Admin));
         }
         let mut grants = match self.of_cluster().v1(&WHOAMI, &[]).send().await {
-            // A daemon of 0.1.0 has no users.
+            // A 0.1.0 daemon has no user accounts, so every client is an admin.
             Err(error) if error.is_not_found() => return Ok(Some(Role::Admin)),
             Ok(me) if me.admin => return Ok(Some(Role::Admin)),
             answer => answer?.grants,
@@ -354,7 +357,7 @@ impl Client {
         self.call(method, format!("/v{}/{}", self.api_version, path.join("/")))
     }
 
-    /// A request for `path` as it is, which may have a query.
+    /// Builds a request for `path`, which is used unchanged and may include a query string.
     pub(crate) fn call(&self, method: Method, path: String) -> Call {
         Call {
             client: self.clone(),
@@ -387,7 +390,8 @@ impl<Answer, Query, Body> V1Call<Answer, Query, Body> {
         Self { call: self.call.body(body), ..self }
     }
 
-    /// Adds what the types don't describe, such as a header.
+    /// Modifies the underlying request, to add something that the endpoint's types don't describe,
+    /// such as a header.
     pub(crate) fn with(self, change: impl FnOnce(Call) -> Call) -> Self {
         Self { call: change(self.call), ..self }
     }
@@ -544,8 +548,8 @@ impl Call {
         whole(self.response().await?, bytes_max).await
     }
 
-    /// The response, unless it is an error. "Not modified" is not an error: the object was already
-    /// in the wanted state.
+    /// Sends the request, and converts an error response to an error. "Not modified" is not an
+    /// error: the object was already in the wanted state.
     fn response(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
             let client = self.client.clone();
@@ -558,7 +562,7 @@ impl Call {
         })
     }
 
-    /// The response, whatever its status.
+    /// Sends the request and returns the response, even if it has an error status.
     pub(crate) fn exchange(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
             let request = self.head.uri(self.target?).body(self.body?).map_err(unencodable)?;
@@ -596,7 +600,8 @@ fn unencodable(err: impl std::error::Error) -> CliError {
 async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
     let status = response.status();
     let word = response.headers().get(ERROR_CODE_HEADER).and_then(|word| word.to_str().ok());
-    // Docker's daemon sends no code, and a later version may send one that is unknown here.
+    // The error code is optional: Docker's daemon sends none, and a newer daemon may send a code
+    // that this client does not know.
     let code = word.map(ErrorCode::from_word).filter(|code| *code != ErrorCode::Unknown);
     let code = code.unwrap_or(ErrorCode::of_status(status.as_u16()));
     let body = match whole(response, client.answer_bytes_max()).await {

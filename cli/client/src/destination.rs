@@ -1,4 +1,4 @@
-//! Where `ssh` logs in.
+//! Parses and validates ssh destinations.
 
 use shoal_wire::docker::node::Node;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 /// The label of a node that says where ssh reaches its machine, as `[USER@]HOST[:PORT]`.
 pub(crate) const SSH_LABEL: &str = "shoal.ssh";
-/// The longest name in DNS.
+/// The maximum length of a DNS name.
 const NAME_BYTES_MAX: usize = 253;
 
 /// `[USER@]HOST[:PORT]`. The text may come from a node's label or address, and `ssh` passes user
@@ -34,7 +34,8 @@ impl Destination {
         }
     }
 
-    /// The last arguments of `ssh` before the command.
+    /// Returns the `ssh` arguments that identify the machine. They come directly before the remote
+    /// command.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let user = self.user.iter().map(|user| format!("-l{user}"));
         let port = self.port.map(|port| format!("-p{port}"));

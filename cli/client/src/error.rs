@@ -9,8 +9,10 @@ use std::process::ExitCode;
 /// Exit code of a command that was interrupted by SIGINT, as in shells.
 pub const INTERRUPTED: u8 = 130;
 
-/// Why a daemon of 0.1.0 gives neither a refusal nor a warning.
-pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this does to your data";
+/// The message for a 0.1.0 daemon, which can't check how a command affects the user's data, and so
+/// neither refuses nor warns.
+pub(crate) const OLD_DAEMON: &str =
+    "the daemon is too old to check how this command affects your data";
 
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +21,7 @@ pub enum CliError {
     /// the dashboard.
     #[error("Error response from daemon: {message}")]
     Daemon { status: StatusCode, code: ErrorCode, message: String },
-    /// There is no answer at all.
+    /// The daemon could not be reached.
     #[error("cannot connect to the shoal daemon at {socket}: {cause}\n{}", advice(.socket))]
     Connect { socket: String, cause: String },
     /// A server responds at the address, but can't prove that it is the daemon. No request was sent
@@ -51,10 +53,10 @@ pub enum CliError {
         #[source]
         err: std::io::Error,
     },
-    /// The answer can't be read.
+    /// The daemon's response could not be read or decoded.
     #[error("unexpected response from the daemon: {0}")]
     Protocol(String),
-    /// A format template.
+    /// A `--format` template is invalid.
     #[error("template parsing error: {0}")]
     Template(String),
     /// The service did not converge.
@@ -69,18 +71,19 @@ pub enum CliError {
 }
 
 impl CliError {
-    /// For `map_err`. `action` completes "failed to".
+    /// Returns a function for `map_err` that wraps an I/O error. The message starts with "failed
+    /// to", followed by `action`.
     pub fn io(action: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let action = action.into();
         move |err| Self::Io { action, err }
     }
 
-    /// Like [`Self::io`], for what was done to a file.
+    /// Like [`Self::io`], for the operation `verb` on the file at `path`.
     pub fn file(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Self {
         move |err| Self::Io { action: format!("{verb} `{}`", path.display()), err }
     }
 
-    /// An error of the daemon that has only the general code of its status.
+    /// Creates a daemon error whose error code is derived from the HTTP status.
     pub(crate) fn daemon(status: StatusCode, message: impl Into<String>) -> Self {
         Self::Daemon {
             status,
@@ -108,14 +111,14 @@ impl CliError {
         if let Self::Daemon { code, .. } = self { Some(*code) } else { None }
     }
 
-    /// Whether the daemon lacks the object, or the route.
+    /// Whether the daemon reported that the object or the API endpoint does not exist.
     pub(crate) const fn is_not_found(&self) -> bool {
         matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::NoSuchImage))
     }
 
-    /// Handles a check whose endpoint a 0.1.0 daemon lacks. Use it only for an object that is known
-    /// to exist. The client can't do the check itself, so the command fails and suggests
-    /// `other_way`.
+    /// Converts the "not found" error of a 0.1.0 daemon, which lacks the endpoint for a safety
+    /// check, into an error that suggests `other_way`. The client can't do the check itself. Use
+    /// this only for an object that is known to exist.
     pub(crate) fn or_old_daemon(self, other_way: &str) -> Self {
         if !self.is_not_found() {
             return self;
@@ -129,7 +132,8 @@ impl CliError {
         if let Self::Daemon { code: ErrorCode::NotFound, message, .. } = &mut self
             && message == NO_SUCH_ROUTE
         {
-            "it is too old for this command: upgrade it, or use the `shoal` of its own version"
+            "the daemon is too old for this command: upgrade it, or use a `shoal` client of the \
+             same version as the daemon"
                 .clone_into(message);
         }
         self
@@ -143,8 +147,8 @@ impl CliError {
         self.exit_code()
     }
 
-    /// As `docker`: 1 for an error, 125 for an error of the daemon in `run`, the container's own
-    /// code otherwise.
+    /// Returns the exit code: 125 for a usage error, the stored code for `Exit` (such as a
+    /// container's own exit code), and 1 for other errors.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Exit(code) => *code,

@@ -7,7 +7,8 @@ use crate::args::Cli;
 use clap::CommandFactory as _;
 use std::path::Path;
 
-/// Compares with the file `name`, or writes it.
+/// Asserts that `found` equals the golden file `name`. If `SHOAL_UPDATE_GOLDEN` is set, writes the
+/// file instead.
 pub(crate) fn check(name: &str, found: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name);
     if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {

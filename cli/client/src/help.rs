@@ -3,7 +3,8 @@
 
 use clap::Command;
 
-/// What `shoal --help` prints. With the next prompt, it fits 24 lines of 80 columns.
+/// The output of `shoal --help`. Together with the next shell prompt, it fits a terminal of 24
+/// lines and 80 columns.
 pub(crate) const FIRST_SCREEN: &str = "\
 Usage: shoal [--target NAME | --context NAME] COMMAND
 

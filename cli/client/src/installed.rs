@@ -1,9 +1,9 @@
-//! Where Shoal is installed on a server. `shoal install` puts it there, and `shoal machine` looks
-//! there.
+//! The paths of a Shoal installation on a server. `shoal install` creates these files, and `shoal
+//! machine` looks for them.
 
-/// The binary after `shoal install`.
+/// The path of the binary that `shoal install` installs.
 pub const LOCAL_BINARY: &str = "/usr/local/bin/shoal";
-/// The binary of a package.
+/// The path of the binary that a system package installs.
 pub const PACKAGE_BINARY: &str = "/usr/bin/shoal";
 /// One of these exists if a package has installed Shoal.
 pub const PACKAGE_UNITS: [&str; 2] =

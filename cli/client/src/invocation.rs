@@ -20,7 +20,7 @@ const SYSTEM_PLUGIN_DIRS: [&str; 4] = [
     "/usr/libexec/docker/cli-plugins",
 ];
 
-/// Builds the description of all commands.
+/// A function that builds the clap definition of all commands.
 type Grammar<'a> = &'a dyn Fn() -> clap::Command;
 
 /// The command to run, or the exit code after help or an error was printed. A plugin replaces this
@@ -54,7 +54,8 @@ pub(crate) fn parse(grammar: Grammar<'_>) -> std::result::Result<Cli, ExitCode> 
     })
 }
 
-/// The commands of this name one level down, such as `shoal service scale` for `scale`.
+/// Returns the subcommands called `name` in the command groups, such as `shoal service scale` for
+/// `scale`.
 fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
     let mut root = grammar();
     root.build();
@@ -65,8 +66,8 @@ fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
     groups.map(|group| format!("`{program} {} {name}`", group.get_name())).collect()
 }
 
-/// Only an argument that the parser rejects is rewritten, so a container's own arguments stay
-/// unchanged.
+/// Parses the command line, and rewrites Go-style flags where needed. Only an argument that the
+/// parser rejects is rewritten, so a container's own arguments stay unchanged.
 fn parse_words(
     grammar: Grammar<'_>,
     words: &mut Vec<OsString>,
@@ -128,7 +129,8 @@ fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Erro
         } else if let Some(arg) = last_flag(command, flag) {
             let is_refused = if short { !flag.starts_with("--") } else { flag == refused };
             is_value = flag == word && !is_switch(arg);
-            // `-u=0` is a flag with a value, not a switch.
+            // Rewrite only flags that take no value. In `-u=0`, the `0` is a value and not a
+            // boolean.
             if let Some(on) =
                 boolean(value).filter(|_| is_refused && !arg.get_action().takes_values())
             {
@@ -150,7 +152,8 @@ fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Erro
     Some(())
 }
 
-/// The flag that `--tty` or `-it` ends with. `-eDEBUG` ends with a value instead.
+/// Returns the last flag in a word such as `--tty` or `-it`. Returns `None` for a word that ends
+/// with a value, such as `-eDEBUG`.
 fn last_flag<'a>(command: &'a clap::Command, word: &str) -> Option<&'a Arg> {
     if let Some(long) = word.strip_prefix("--") {
         return command.get_arguments().find(|arg| arg.get_long() == Some(long));
@@ -198,7 +201,8 @@ fn become_plugin(words: &[OsString], refusal: &clap::Error) -> Result<()> {
     let Some(program) = programs.find(|program| program.is_file()) else { return Ok(()) };
     let mut plugin = std::process::Command::new(&program);
     plugin.args(&words[1..]).env("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND", &words[0]);
-    // A plugin knows neither our default socket nor `SHOAL_HOST`.
+    // Pass the daemon's address in `DOCKER_HOST`, because a plugin knows neither Shoal's default
+    // socket nor `SHOAL_HOST`.
     match connection::current_context(&flags).as_str() {
         context::DEFAULT => plugin.env("DOCKER_HOST", connection::default_endpoint(&flags).host),
         _ => plugin.env_remove("DOCKER_HOST"),

@@ -20,12 +20,12 @@ pub(crate) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
     Timestamp::parse(text, now).or_else(|| Timestamp::from_date(text, &LOCAL))
 }
 
-/// `2026-11-21 01:23:45 +0100 CET`
+/// Formats a time in the user's zone, such as `2026-11-21 01:23:45 +0100 CET`.
 pub fn absolute(time: Timestamp) -> String {
     local(time).strftime("%F %T%.f %z %Z").to_string()
 }
 
-/// `2026-11-21T01:23:45+01:00`
+/// Formats a time as RFC 3339 in the user's zone, such as `2026-11-21T01:23:45+01:00`.
 pub(crate) fn rfc3339(time: Timestamp, nanoseconds: bool) -> String {
     let time = local(time);
     let clock = time.strftime(if nanoseconds { "%FT%T%.9f" } else { "%FT%T" });

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const DISTINCT_BYTES_MIN: usize = 8;
 /// From this length on, a value that mixes letters with other characters is hidden in any text.
 const MIXED_BYTES_MIN: usize = 5;
-/// From this length on, a value is hidden where it is a whole word in a task's log. Hiding a
-/// shorter one would only reveal what it is.
+/// The minimum length at which a value is masked as a whole word in a task's log. Masking a shorter
+/// value would only reveal what it is.
 const WORD_BYTES_MIN: usize = 3;
 /// Maximum length of a word in Shoal's own messages. A longer value can't be such a word.
 const PROSE_BYTES_MAX: usize = 15;
@@ -32,7 +32,7 @@ pub(crate) const HIDDEN: &str = "(hidden)";
 
 static INSTALLED: Mutex<Option<Mask>> = Mutex::new(None);
 
-/// The names of variables by their values, the longest value first.
+/// Maps each value to the name of its variable, ordered with the longest value first.
 type Names = BTreeMap<(Reverse<usize>, String), String>;
 
 /// The values of one stack's variables, and where they were interpolated.
@@ -87,7 +87,8 @@ pub(crate) fn change(change: &Change) -> Change {
 }
 
 impl Mask {
-    /// `new` are the interpolations of a version that the cluster does not have yet.
+    /// Creates the mask for a stack's `stored` variables. `new` lists the interpolations of a
+    /// version that the cluster does not have yet.
     pub(crate) fn new(stack: &str, stored: &StackVariables, new: &[Filling]) -> Self {
         let is_recorded = stored.current.is_some();
         let mut mask = Self { stack: stack.to_owned(), is_recorded, ..Self::default() };
@@ -97,7 +98,8 @@ impl Mask {
         let (images, others): (Vec<_>, Vec<_>) = all.partition(|filling| filling.path == ["image"]);
         others.iter().for_each(|filling| mask.add(filling));
         images.into_iter().for_each(|filling| mask.spare(&filling.text()));
-        // The host of a route is public too. Its options may hold a token.
+        // Don't mask a route's host, which is also public. The route's options stay masked, because
+        // they may contain a token.
         for route in
             others.iter().filter(|it| it.path == ["x-routes"] || it.path == ["x-routes", "host"])
         {
@@ -126,7 +128,7 @@ impl Mask {
         let template = filling.pieces.iter().map(shown).collect();
         let text = filling.text();
         let known = self.templates.entry(key.clone()).or_default();
-        // A variable may have given a whole `NAME=VALUE`.
+        // A variable may have expanded to a whole `NAME=VALUE` item. Mask its value part too.
         if let Some(value) = text.strip_prefix(&format!("{key}=")) {
             known.insert(value.to_owned(), HIDDEN.to_owned());
             self.items.insert(key.clone(), format!("{key}: {HIDDEN}"));
@@ -143,7 +145,8 @@ impl Mask {
             add_value(&mut self.values, &piece.text, &key.name);
             if filling.path.first().is_some_and(|section| section != "environment") {
                 add_value(&mut self.in_settings, &piece.text, &key.name);
-                // A command line or a short form is split, and its parts are shown one by one.
+                // Mask each part of the value too, because command lines and Compose's short syntax
+                // are split, and their parts are shown separately.
                 for part in piece.text.split(SEPARATORS) {
                     add_value(&mut self.in_settings, part, &key.name);
                     add_value(&mut self.values, part, &key.name);
@@ -218,8 +221,8 @@ impl Mask {
             }
             _ => self.setting(value),
         });
-        // The old value may predate the recording of interpolations, or may have been set by
-        // `svc update`.
+        // Decide whether the old value may have come from a variable. It may predate the recording
+        // of interpolations, or may have been set by `svc update`.
         let may_be_filled =
             shown_new != *new || templates.is_some() || (variable.is_some() && !self.is_recorded);
         if may_be_filled && !old.is_null() && (shown_old == *old || !self.is_recorded) {
@@ -236,7 +239,8 @@ impl Mask {
         Change { field, old: shown_old, new: shown_new }
     }
 
-    /// Hides short values too, where they are whole words.
+    /// Masks the value of a setting. Short variable values are masked too, where they appear as
+    /// whole words.
     fn setting(&self, value: &Value) -> Value {
         match value {
             Value::String(text) => {
@@ -250,7 +254,8 @@ impl Mask {
         }
     }
 
-    /// `hides` gets the text before a value, the value, and the text after it.
+    /// Replaces the values in `names` with their placeholders, wherever `hides` returns true.
+    /// `hides` is called with the text before a value, the value, and the text after it.
     fn replace(&self, text: &str, names: &Names, hides: fn(&str, &str, &str) -> bool) -> String {
         let found: Vec<_> =
             names.iter().filter(|((_, it), _)| text.contains(it.as_str())).collect();

@@ -1,4 +1,4 @@
-//! What this program is, and the name that it was called by.
+//! Identifies which binary is running, and the name that it was invoked under.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! Files that the client reads from a checked-out repository on its own initiative.
+//! Symlink checks for files that the client reads from a checked-out repository without the user
+//! naming them.
 //!
 //! An untrusted repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first
 //! error would print it.
@@ -14,7 +15,9 @@ pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result
         // A symlink to one of this process's pipes does not resolve to a path, but can still be
         // read.
         return if file.exists() {
-            Err(io::Error::other(format!("it is a link to no ordinary file: {way_out}")))
+            Err(io::Error::other(format!(
+                "it is a symbolic link that does not point to a regular file: {way_out}"
+            )))
         } else {
             Ok(())
         };
@@ -23,14 +26,15 @@ pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result
         Ok(())
     } else {
         Err(io::Error::other(format!(
-            "it is a link that leads out of `{}`: {way_out}",
+            "it is a symbolic link that points outside `{}`: {way_out}",
             dir.display()
         )))
     }
 }
 
-/// The innermost directory that holds both the context and the Dockerfile as it was named. `None`:
-/// only `/` does, so the file is not part of the context's repository.
+/// Returns the innermost directory that contains both the build context and the Dockerfile, without
+/// resolving the Dockerfile's symlinks. Returns `None` if that is `/`, which means that the file is
+/// not part of the context's repository.
 pub(crate) fn around(context: &Path, dockerfile: &Path) -> io::Result<Option<PathBuf>> {
     let file = normal(&std::path::absolute(dockerfile)?);
     let names = [normal(&std::path::absolute(context)?), context.canonicalize()?];

@@ -18,12 +18,12 @@ pub use crate::render::human::size as human_size;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// What the binary for Linux adds to the client.
+/// The server-side functions that the Linux binary adds to the client.
 #[derive(Debug, Clone, Copy)]
 pub struct Server {
-    /// Completes the command `daemon`.
+    /// Adds the daemon's flags to the `daemon` subcommand.
     pub daemon_flags: fn(clap::Command) -> clap::Command,
-    /// Is called before any thread exists.
+    /// Runs a server command. It is called before any thread is spawned.
     pub run: fn(ServerCommand) -> ExitCode,
     pub examine: Examine,
 }
@@ -66,7 +66,7 @@ pub enum ServerCommand {
 /// A command that a user runs to change this machine.
 #[derive(Debug)]
 pub enum HostCommand {
-    /// The manual and the completions are made from `grammar`.
+    /// `shoal install`. The manual pages and shell completions are generated from `grammar`.
     Install {
         args: InstallArgs,
         grammar: Box<clap::Command>,
@@ -75,8 +75,8 @@ pub enum HostCommand {
     Playground(PlaygroundCommand),
 }
 
-/// Runs `command`, and reports its error. One thread is enough to wait for answers, and starts
-/// quicker than many.
+/// Runs `command`, and reports its error. The runtime is single-threaded, which is enough to wait
+/// for responses and starts faster.
 pub fn run_to_end(command: impl Future<Output = Result<()>>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

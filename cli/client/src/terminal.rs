@@ -42,7 +42,7 @@ pub(crate) fn read_secret(prompt: &str) -> Result<String> {
     Ok(line.trim().to_owned())
 }
 
-/// Rows and columns.
+/// Returns the terminal's size as rows and columns.
 pub(crate) fn size() -> Option<(u16, u16)> {
     nix::ioctl_read_bad!(window_size, libc::TIOCGWINSZ, libc::winsize);
     // SAFETY: a winsize is plain data for which all zeroes is valid.

@@ -22,11 +22,11 @@ const SSH: Program =
 const BTRFS: Program =
     Program { name: "btrfs", package: "btrfs-progs", purpose: "snapshots and standby copies" };
 
-/// What the cluster's settings require on its machines.
+/// The programs that the cluster's settings require on its machines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     of_volumes: Repositories,
-    /// Only managers back the cluster's state up.
+    /// The repositories used for backups of the cluster's state. Only managers run those backups.
     of_state: Repositories,
     has_btrfs: bool,
 }
@@ -47,7 +47,7 @@ impl Repositories {
 }
 
 impl Needs {
-    /// Asks a manager.
+    /// Queries a manager for the cluster's volume and backup settings.
     pub(crate) async fn of_cluster(client: &Client) -> Result<Self> {
         let volumes = client.v1(&volume::LIST, &[]).send().await?;
         let state = client.v1(&cluster_backup::INSPECT, &[]).send().await?;

@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Fallback polling interval. A watch does not report everything that a command waits for.
 const WATCH_PERIOD: Duration = Duration::from_millis(500);
-/// The pauses between the attempts at a request grow, so that managers in trouble are not flooded.
+/// The first pause before a request is retried. Later pauses grow, so that struggling managers are
+/// not flooded.
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// How long a request is repeated. That is long enough for an election.
+/// How long a request is retried. This is long enough for a leader election.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Maximum consecutive breaks of a stream, each before it is [`STREAM_AGE_MIN`] old. A stream that
 /// breaks this often has a problem other than a lost manager.
@@ -42,8 +43,8 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Watches objects of some `kinds`, such as `service,task`. With a `service`, only that one and
-    /// its tasks count.
+    /// Watches objects of the given `kinds`, such as `service,task`. If `service` is set, only
+    /// changes to that service and its tasks are reported.
     pub(crate) async fn watch(client: &Client, kinds: &str, service: Option<&str>) -> Self {
         let query = WatchQuery {
             kinds: Some(kinds.to_owned()),
@@ -79,7 +80,7 @@ impl Changes {
     }
 }
 
-/// Calls `look` at once, and then after each change, until it is done or fails.
+/// Calls `look` immediately, and again after each change, until it reports completion or fails.
 pub(crate) async fn wait_until<T>(
     mut changes: Changes,
     mut look: impl AsyncFnMut() -> Result<Look<T>>,
@@ -189,7 +190,7 @@ mod tests {
     use hyper::StatusCode;
     use hyper::body::Bytes;
 
-    /// A wait that went by this period would fail the test.
+    /// A polling period so long that the test fails if a wait depends on it.
     const NEVER: Duration = Duration::from_secs(3_600);
 
     #[test]

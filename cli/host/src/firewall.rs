@@ -109,7 +109,8 @@ pub(crate) fn plan_uninstall() -> Result<Vec<Step>> {
         conf.split_inclusive('\n').partition(|line| is_our_line(line));
     for line in &ours {
         let chain: Vec<_> = line.split(' ').skip(2).take(3).collect();
-        // The chain is missing while the firewall is off.
+        // A failure to list the chain is ignored, because the chain does not exist while the
+        // firewall is off.
         let listed = output(&[&["nft", "-a", "list", "chain"], &chain[..]].concat());
         let listed = listed.unwrap_or_default();
         let handles =
@@ -124,8 +125,8 @@ pub(crate) fn plan_uninstall() -> Result<Vec<Step>> {
     Ok(steps)
 }
 
-/// Adds the rule to the file and to the kernel. Loading the file again would flush the tables of
-/// other programs.
+/// Returns the steps that add the rule both to the configuration file and to the kernel. The file
+/// is not reloaded, because that would flush the tables of other programs.
 fn open_in_nftables(chain: &ChainName, earlier: &[Step]) -> Vec<Step> {
     let rule = format!("insert rule {chain} udp dport {{ {} }} accept {NFT_COMMENT}", ports(", "));
     let planned = earlier.iter().rev().find_map(|step| match step {

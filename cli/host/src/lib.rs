@@ -28,8 +28,8 @@ pub use doctor::setup::DaemonSetup;
 use shoal_client::server::{HostCommand, run_to_end};
 use std::process::ExitCode;
 
-/// Runs `command`. It must be called before any thread exists. `read_setup` says what the daemon
-/// would find.
+/// Runs `command`. It must be called before any thread is spawned. `read_setup` returns the
+/// settings and state that the daemon would start with.
 pub fn run(command: HostCommand, read_setup: fn() -> DaemonSetup) -> ExitCode {
     match command {
         HostCommand::Install { args, grammar } => install::install(&args, *grammar)

@@ -23,7 +23,7 @@ fn own_program() -> Result<PathBuf> {
 
 pub(crate) fn run(command: PlaygroundCommand) -> ExitCode {
     match command {
-        // These run before any thread exists: they change namespaces and fork.
+        // These commands change namespaces and fork, so they must run before any thread is spawned.
         PlaygroundCommand::HostInit { netns, hostname, tethered } => {
             shoal_playground::host_init_main(&HostInitArgs { netns, hostname, tethered })
         }
@@ -179,15 +179,15 @@ async fn up(
         formed = formed => formed,
     };
     if let Err(error) = formed {
-        // The first error is the one to report.
+        // Ignore a cleanup failure, so that the original error is the one reported.
         drop(cluster.remove().await);
         return Err(error);
     }
     Ok(())
 }
 
-/// Commands to try. They name this program as it was called: after `cargo run` it is not on the
-/// `PATH`.
+/// Returns suggested commands for the user to try. They use the path by which this program was
+/// invoked, because after `cargo run` it is not on the `PATH`.
 fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
     let quoted = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
     let program = quoted(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
@@ -202,7 +202,10 @@ fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
     let (state, first) = if is_up {
         ("The cluster is running", format!("{exec} manager1 shoal node ls"))
     } else {
-        ("The hosts are gone (--keep keeps them); `up` starts new ones", command("up"))
+        (
+            "The hosts were removed (use --keep to keep them); run `up` to start new hosts",
+            command("up"),
+        )
     };
     let mut text = format!(
         "{state}.\n`{down}` removes everything. Try next:\n\n  {first}\n  \
@@ -307,7 +310,7 @@ async fn fetch(times: u32, address: &str, site: Option<(String, String)>) -> Res
     Ok(())
 }
 
-/// `site` is a host name and the root of its certificate, for HTTPS.
+/// Sends one request. For HTTPS, `site` is the host name and the root certificate to trust.
 async fn fetch_one(address: &str, site: Option<&(String, String)>) -> std::io::Result<String> {
     use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
     use std::io::Error;

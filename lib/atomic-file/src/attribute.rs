@@ -11,7 +11,7 @@ pub(crate) const VALUE_BYTES_MAX: usize = 3_584;
 #[cfg(target_os = "linux")]
 const NAME: &std::ffi::CStr = c"user.shoal.checksum";
 
-/// `None` if the file has no such attribute, or if it can't be read.
+/// Reads the attribute. Returns `None` if the file has no such attribute, or if it can't be read.
 #[cfg(target_os = "linux")]
 pub(crate) fn get(file: &File) -> Option<Vec<u8>> {
     use std::os::fd::AsRawFd as _;

@@ -58,7 +58,7 @@ impl<'a> Staged<'a> {
         Self::write_with(path, bytes, mode, durability, &|_| {})
     }
 
-    /// `finish` gets the file once it has its content, and before it is synced.
+    /// Writes the new content, and calls `finish` on the temporary file before it is synced.
     pub(crate) fn write_with(
         path: &'a Path,
         bytes: &[u8],
@@ -86,13 +86,14 @@ impl<'a> Staged<'a> {
         Ok(staged)
     }
 
-    /// Puts the new content in place.
+    /// Atomically replaces the file with the new content.
     ///
     /// # Errors
     /// Any error from the file system.
     pub fn commit(mut self) -> io::Result<()> {
         if self.durability == Durability::Volatile && exchange(&self.temporary, self.path) {
-            // Dropping `self` removes the old content.
+            // After the swap, the temporary file has the old content, and dropping `self` removes
+            // it.
             return Ok(());
         }
         fs::rename(&self.temporary, self.path)?;
@@ -120,7 +121,7 @@ fn exchange(_: &Path, _: &Path) -> bool {
 impl Drop for Staged<'_> {
     fn drop(&mut self) {
         if !self.renamed {
-            // If this fails too, the next write removes the file.
+            // An error is ignored, because the next write removes a leftover temporary file.
             drop(fs::remove_file(&self.temporary));
         }
     }

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 const SYNCED: u8 = 1;
 const UNSYNCED: u8 = 2;
 
-/// Only the owner may read a file that has a spare.
+/// The mode of a file that has a spare copy: only the owner may read it.
 const PRIVATE: u32 = 0o600;
 
 /// The most files that [`damaged`] lists.
@@ -58,7 +58,7 @@ pub fn stage<'a>(
     })
 }
 
-/// Reads a state file. One that is damaged is repaired if it has a copy.
+/// Reads a state file. A damaged file is repaired if a copy of it exists.
 ///
 /// # Errors
 /// Any error from the file system, or one for which [`is_damage`] is true.
@@ -91,8 +91,8 @@ pub fn parse<T, E>(
 pub fn write_with_spare(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
     let finish = |file: &File| protect(file, bytes, durability, &[]);
     let staged = Staged::write_with(path, bytes, PRIVATE, durability, &finish)?;
-    // After a crash between the two steps, the spare must neither be older than the file nor be
-    // there without it.
+    // Order the two writes so that a crash between them leaves neither a spare copy that is older
+    // than the file, nor a spare copy without the file.
     if path.exists() {
         write_spare(path, bytes);
         staged.commit()
@@ -128,14 +128,14 @@ pub fn parse_with_spare<T, E>(
     if !is_damage(&err) {
         note_damage(path);
     }
-    tracing::warn!(path = %path.display(), %err, "a file was restored from its spare");
+    tracing::warn!(path = %path.display(), %err, "a file was restored from its spare copy");
     if let Err(err) = write(path, &bytes, PRIVATE, Durability::Synced) {
         tracing::warn!(path = %path.display(), %err, "failed to write a restored file");
     }
     Ok(Ok(parsed))
 }
 
-/// Where the spare of a file is. Remove it before the file.
+/// Returns the path of a file's spare copy. When deleting the file, remove the spare copy first.
 pub fn spare_path(path: &Path) -> PathBuf {
     path.with_added_extension("spare")
 }
@@ -211,7 +211,7 @@ fn open(path: &Path) -> io::Result<Opened> {
         return Err(io::Error::new(io::ErrorKind::InvalidData, Damaged));
     }
     note_damage(path);
-    tracing::warn!(path = %path.display(), "a damaged file was restored from its copy");
+    tracing::warn!(path = %path.display(), "a damaged file was restored from its spare copy");
     if let Err(err) = repair(path, &file, copy) {
         tracing::warn!(path = %path.display(), %err, "failed to write a restored file");
     }
@@ -240,11 +240,12 @@ fn protect(file: &File, bytes: &[u8], durability: Durability, copy: &[u8]) {
     }
 }
 
-/// The spare is not synced: after a power cut, the next [`parse_with_spare`] renews it.
+/// Writes the spare copy without syncing it. After a power cut, the next [`parse_with_spare`]
+/// rewrites it.
 fn write_spare(path: &Path, bytes: &[u8]) {
     let spare = spare_path(path);
     if write(&spare, bytes, PRIVATE, Durability::Volatile).is_err() {
-        // An outdated spare is worse than none.
+        // The write failed, so remove the old spare copy: an outdated copy is worse than none.
         drop(fs::remove_file(&spare));
     }
 }
@@ -325,7 +326,8 @@ mod tests {
         parse_with_spare(path, |bytes| Ok::<_, ()>(bytes.to_vec())).map(Result::unwrap)
     }
 
-    /// The content with each of its bits flipped, cut at each length, and with a byte too many.
+    /// Returns corrupted versions of `CONTENT`: with each bit flipped, truncated to each length,
+    /// and with an extra byte.
     fn damages() -> Vec<Vec<u8>> {
         let flipped = (0..CONTENT.len() * 8).map(|bit| {
             let mut bytes = CONTENT.to_vec();

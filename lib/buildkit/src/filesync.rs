@@ -152,7 +152,7 @@ impl Read for Content<'_> {
             if own.ended {
                 let name = &self.name;
                 return Err(io::Error::other(format!(
-                    "the client can't read `{name}`, or it shrank"
+                    "the client can't read `{name}`, or the file shrank"
                 )));
             }
             let packet = self.all.packets.next()?;
@@ -245,7 +245,7 @@ fn listing(entry: &Entry) -> Packet {
     Packet { stat: Some(stat(entry).encode_to_vec().into()), ..Packet::default() }
 }
 
-/// Describes an entry as Go would.
+/// Converts an entry to a `Stat`, with the mode bits of Go's `FileMode`.
 pub fn stat(entry: &Entry) -> Stat {
     let kind = KINDS.iter().find(|(kind, _)| *kind == entry.kind).map_or(0, |(_, bits)| *bits);
     let special = SPECIAL_MODES.iter().filter(|(unix, _)| entry.mode & unix != 0).map(|(_, go)| go);
@@ -315,6 +315,7 @@ mod tests {
     async fn files_keep_their_order_and_listed_sizes_whatever_the_sender_does() {
         assert_eq!(received(&[2, 0, 2], &[(2, "c"), (0, "a"), (2, "d"), (0, "b")]).await, "abcd");
         assert_eq!(received(&[1, 1], &[(9, "x"), (1, "bxx"), (1, "x"), (0, "ax")]).await, "ab");
-        assert!(received(&[u64::MAX, 9], &[(0, "a"), (0, "")]).await.contains("`0`, or it shrank"));
+        let error = received(&[u64::MAX, 9], &[(0, "a"), (0, "")]).await;
+        assert!(error.contains("`0`, or the file shrank"));
     }
 }

@@ -35,13 +35,13 @@ const PREFIX_BYTES: usize = 5;
 /// The most bytes of a stream in one message.
 pub const CHUNK_BYTES: usize = 32 << 10;
 
-/// The status codes that Shoal sends or looks at.
+/// The gRPC status codes that Shoal sends or checks for.
 pub mod code {
-    /// The caller gave up.
+    /// The caller cancelled the call.
     pub const CANCELLED: i32 = 1;
     /// No other code fits.
     pub const UNKNOWN: i32 = 2;
-    /// The request is wrong, whatever the state.
+    /// The request is invalid, regardless of the server's state.
     pub const INVALID_ARGUMENT: i32 = 3;
     /// The request names something that does not exist.
     pub const NOT_FOUND: i32 = 5;
@@ -71,12 +71,12 @@ impl Status {
         Self { code, message: message.into(), details: Vec::new() }
     }
 
-    /// The request is wrong.
+    /// Returns the status for an invalid request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(code::INVALID_ARGUMENT, message)
     }
 
-    /// The request is valid, but this server lacks the feature.
+    /// Returns the status for a valid request that needs a feature which this server lacks.
     pub fn unsupported(message: impl ToString) -> Self {
         Self::new(code::UNIMPLEMENTED, message.to_string())
     }
@@ -109,14 +109,14 @@ impl Status {
         match header(trailers, "grpc-status").parse().unwrap_or(code::UNKNOWN) {
             0 => Ok(()),
             code => Err(match header(trailers, "grpc-message") {
-                "" => Self::new(code, "the call broke off"),
+                "" => Self::new(code, "the gRPC call was interrupted"),
                 text => Self::new(code, percent_decode_str(text).decode_utf8_lossy()),
             }),
         }
     }
 }
 
-/// The result is a failure even if the message's code says otherwise.
+/// The resulting status is always a failure, even if the message's code means success.
 impl From<rpc::Status> for Status {
     fn from(rpc::Status { code, message, details }: rpc::Status) -> Self {
         Self { code: code.max(code::CANCELLED), message, details }
@@ -167,7 +167,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 pub struct Outgoing(mpsc::Sender<Bytes>);
 
 impl Outgoing {
-    /// Waits while the receiver is behind. Fails once the call is over.
+    /// Sends a message, waiting if the receiver is not keeping up. Fails once the call has ended.
     pub async fn send(&self, message: impl Message) -> Result<()> {
         self.send_encoded(message.encode_to_vec().into()).await
     }
@@ -209,7 +209,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// `None`: the other side has finished, without an error.
+    /// Receives the next message. Returns `None` once the peer has finished without an error.
     pub async fn next<M: Message + Default>(&mut self) -> Result<Option<M>> {
         Ok(self.next_encoded().await?.map(decode).transpose()?)
     }
@@ -242,7 +242,9 @@ impl Incoming {
 
     /// Receives the next message, and fails if the call ends without one.
     pub async fn one<M: Message + Default>(&mut self) -> Result<M> {
-        self.next().await?.ok_or_else(|| Status::invalid("the call ended before its message"))
+        self.next()
+            .await?
+            .ok_or_else(|| Status::invalid("the gRPC call ended before its message was received"))
     }
 
     /// Waits for the outcome of the call.
@@ -298,7 +300,7 @@ pub async fn bridge(
     });
     tokio::select! {
         ended = &mut inwards => ended,
-        // A caller that has finished sending still gets its answers.
+        // A caller that has finished sending must still receive the remaining responses.
         ended = outwards => if is_response { inwards.await } else { ended },
     }
 }

@@ -1,5 +1,5 @@
-//! OCI layouts in directories of the client: the daemon's end of containerd's service `Content`, as
-//! far as builds use it.
+//! Access to OCI layouts on the client's machine: the daemon's side of containerd's `Content`
+//! service, as far as builds use it.
 
 use crate::grpc::{Channel, Result, Status, code};
 use crate::names::{LAYOUT_HEADER, PIECE_BYTES, READ_BLOB, TOP, WRITE_BLOB, random_id};
@@ -19,7 +19,7 @@ pub async fn read(
     to: &mpsc::Sender<io::Result<Bytes>>,
 ) -> Result<()> {
     let (output, mut input) = channel.call(READ_BLOB, &[(LAYOUT_HEADER, layout)]).await?;
-    // If the call was refused, its status says more than the failure to send.
+    // Ignore a send error. If the call was refused, the response's status is more informative.
     drop(output.send(ReadRequest { digest: digest.to_string() }).await);
     drop(output);
     while let Some(ReadResponse { data }) = input.next().await? {

@@ -12,7 +12,7 @@ pub const AGENT_HEADER: &str = "buildkit.ssh.id";
 
 /// The call that fetches an archive.
 pub const PULL_UPLOAD: &str = "/moby.upload.v1.Upload/Pull";
-/// A URL that starts like this stands for an archive of the client.
+/// The prefix of URLs that refer to an archive uploaded by the client.
 pub const UPLOAD_URL: &str = "http://buildkit-session/";
 
 /// The call that delivers an output.

@@ -9,7 +9,7 @@ pub use bollard_buildkit_proto::moby::filesync::v1 as auth;
 pub use bollard_buildkit_proto::moby::sshforward::v1 as ssh;
 pub use bollard_buildkit_proto::{health, pb};
 
-/// A time as messages carry it.
+/// Converts a time to a protobuf timestamp.
 pub fn timestamp(time: shoal_model::Timestamp) -> Timestamp {
     const NANOS: i64 = 1_000_000_000;
     Timestamp { seconds: time.0.div_euclid(NANOS), nanos: time.0.rem_euclid(NANOS) as i32 }
@@ -98,15 +98,15 @@ pub mod content {
         pub data: Bytes,
     }
 
-    /// One step of a write. Each gets an answer.
+    /// One step of writing a blob. Each request gets a response.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct WriteRequest {
         #[prost(enumeration = "WriteAction", tag = "1")]
         pub action: i32,
-        /// Names the write.
+        /// The name that identifies this write.
         #[prost(string, tag = "2")]
         pub name: String,
-        /// Bytes of the whole blob.
+        /// The size of the whole blob, in bytes.
         #[prost(uint64, tag = "3")]
         pub total: u64,
         /// The digest of the whole blob.
@@ -142,7 +142,8 @@ pub mod policy {
         pub source: Option<gateway::ResolveSourceMetaResponse>,
     }
 
-    /// Without a decision, the client wants the source's metadata first.
+    /// The client's response. If it has no decision, the client is requesting the source's metadata
+    /// first.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct CheckResponse {
         #[prost(message, optional, tag = "1")]

@@ -1,4 +1,4 @@
-//! The further names that `container_name` and `links` give a service in its networks.
+//! The network aliases that `container_name` and `links` give a service.
 
 use crate::error::Result;
 use crate::fields::each;
@@ -60,12 +60,13 @@ impl<'a> Assigned<'a> {
         if !name.is_empty()
             && let Some(other) = self.add(service, name, &networks)
         {
-            node.disregard(&format!("`{name}` is a name of the service `{other}`"));
+            node.disregard(&format!("`{name}` is already a name of the service `{other}`"));
         }
         Ok(())
     }
 
-    /// `SERVICE[:ALIAS]`. Services that share a network reach each other anyway.
+    /// Applies a `links` item, `SERVICE[:ALIAS]`. Only the alias matters, because services that
+    /// share a network can reach each other anyway.
     fn link(&mut self, from: &str, node: &'a Node) -> Result<()> {
         let text = node.name()?;
         let (target, alias) = text.split_once(':').unwrap_or((text, text));
@@ -82,7 +83,7 @@ impl<'a> Assigned<'a> {
             None => Ok(()),
             Some(other) => Err(node.error(format!(
                 "`{alias}` would resolve to both `{target}` and `{other}`, since an alias is \
-                 visible in the whole network: choose another, or separate the networks"
+                 visible in the whole network: choose another alias, or separate the networks"
             ))),
         }
     }

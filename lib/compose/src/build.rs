@@ -8,7 +8,8 @@ use crate::stack::Build;
 use crate::{container, read};
 use shoal_wire::docker::value::Labels;
 
-/// Reads a service's `build` section. Without `files`, its secrets stay empty.
+/// Reads a service's `build` section. If `files` is `None`, the data of the build's secrets is not
+/// read.
 pub(crate) fn build(
     node: &Node,
     image: &str,
@@ -34,7 +35,7 @@ pub(crate) fn build(
         let mut keys = Fields::of(node)?;
         let source = keys.required("source", node)?.text()?;
         let id = keys.text("target").unwrap_or(source).to_owned();
-        keys.disregard("uid gid mode", "the Dockerfile's `--mount` sets it");
+        keys.disregard("uid gid mode", "set it with `--mount` in the Dockerfile");
         keys.done();
         let secret = secrets.find(source, node)?;
         Ok((id, files.map(|files| secret.data(files)).transpose()?.unwrap_or_default()))
@@ -75,7 +76,7 @@ pub(crate) fn build(
     Ok(build)
 }
 
-/// An argument without a value keeps the Dockerfile's default.
+/// Reads the build arguments. An argument without a value keeps the Dockerfile's default.
 fn arguments(node: &Node) -> Result<Labels> {
     let given = node.entries()?.into_iter().filter(|(_, value)| !value.is_null());
     given.map(|(name, value)| Ok((name.to_owned(), read::text(value)?))).collect()

@@ -5,14 +5,15 @@ use crate::node::Node;
 use crate::read;
 use shoal_model::stack::Dialect;
 
-/// The words of a list, or of a line.
+/// Returns the words of a command that is given as a list or as a single string.
 pub(crate) fn words(node: &Node, dialect: Dialect) -> Result<Vec<String>> {
     let Some(line) = node.as_text() else { return read::texts(node) };
     let split = shoal_model::stack::command_line::split(line, dialect);
     let (words, operator) = split.ok_or_else(|| node.error("a quote is never closed"))?;
     if let Some(operator) = operator {
         node.warn(format!(
-            "as under Compose, it ends at `{operator}`: put that in quotes, or use `sh -c '…'`"
+            "as in Compose, the command ends at `{operator}`: put that operator in quotes, or use \
+             `sh -c '…'`"
         ));
     }
     Ok(words)

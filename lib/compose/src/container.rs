@@ -67,7 +67,7 @@ fn entrypoint(node: &Node, command: &[String], dialect: Dialect) -> Result<Vec<S
         return Ok(words);
     }
     if command.is_empty() {
-        node.disregard("the image's entrypoint stays unless there is a `command`");
+        node.disregard("the image's entrypoint is kept unless `command` is set");
         return Ok(Vec::new());
     }
     // In a spec, an empty list means the image's entrypoint, and a single empty string means no
@@ -115,14 +115,17 @@ fn health_test(node: &Node) -> Result<Vec<String>> {
     match (node.items()?.first().map(Node::text).transpose()?, node.items()?.len()) {
         (None | Some("NONE"), _) | (Some("CMD" | "CMD-SHELL"), 2..) => read::texts(node),
         _ => {
-            node.warn("the health check is off, as in Swarm: write CMD or CMD-SHELL, and then the command");
+            node.warn(
+                "the health check is disabled, as in Swarm: begin the list with CMD or CMD-SHELL, \
+                 followed by the command",
+            );
             Ok(HealthConfig::disabled().test)
         }
     }
 }
 
-/// `HOST=IP` or `HOST:IP` becomes `IP HOST`. As in Swarm, one without an address is left out by the
-/// daemon.
+/// Converts `HOST=IP` or `HOST:IP` to `IP HOST`. As in Swarm, the daemon ignores an entry without
+/// an address.
 fn host(node: &Node) -> Result<String> {
     let parts = node.text()?.split_once(['=', ':']);
     let parts = parts.map(|(host, address)| (host, address.trim_matches(['[', ']'])));
@@ -195,8 +198,8 @@ fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result
     privileges.apply_option(&option).ok_or_else(|| node.expected(&format!("{known}{}", hint())))
 }
 
-/// An item of `devices`, as a value of `--device`. `None` for a malformed one, which Swarm ignores
-/// too.
+/// Converts an item of `devices` to a value of `--device`. Returns `None` for a malformed item,
+/// which Swarm ignores too.
 pub(crate) fn device(node: &Node) -> Result<Option<String>> {
     let text = match node.as_text() {
         Some(text) => text.to_owned(),

@@ -35,12 +35,15 @@ const SERVICES_MAX: usize = 1_000;
 const DISREGARDED: &[(&str, &str)] = &[
     ("external_links", "a service on a shared network is reachable by its own name"),
     ("mac_address", "each task gets its own address"),
-    ("device_cgroup_rules", "name each device under `devices`"),
+    ("device_cgroup_rules", "list each device under `devices`"),
     (
         "pid ipc uts cgroup cgroupns_mode userns_mode",
-        "a task has the namespaces of a plain container",
+        "a task always has the default namespaces of a container",
     ),
-    ("post_start pre_start pre_stop", "services run no hooks: use the entrypoint, or a job"),
+    (
+        "post_start pre_start pre_stop",
+        "services do not support hooks: use the entrypoint, or a job",
+    ),
     ("domainname", "put the full name into `hostname`"),
     ("credential_spec isolation", "it only applies to Windows"),
     ("annotations models pull_refresh_after", "services have no such setting"),
@@ -49,8 +52,8 @@ const DISREGARDED: &[(&str, &str)] = &[
 /// Unsupported service keys that can't be ignored, because the service would get different data,
 /// each with a suggested fix.
 const REFUSED: &[(&str, &str)] = &[
-    ("volumes_from", "name a volume, and mount it in both services"),
-    ("provider", "there are no plugins: run the service from an image"),
+    ("volumes_from", "define a named volume, and mount it in both services"),
+    ("provider", "Shoal has no plugins: run the service from an image"),
 ];
 
 /// The service keys that are read elsewhere, or that are irrelevant to a deployment: `attach` and
@@ -146,8 +149,8 @@ fn stack(
     })
 }
 
-/// The services by name, each with its place in the file, and the networks that
-/// `network_mode: none` gives them.
+/// Converts the services, and returns them sorted by name, each with its YAML node. Also returns
+/// the private networks created for services with `network_mode: none`.
 fn services_and_private_networks<'a>(
     context: &Context<'_>,
     written: Vec<(&'a str, &'a Node)>,
@@ -167,7 +170,7 @@ fn services_and_private_networks<'a>(
         }
         let Some(service) = node.reported(context.service(key, node)) else { continue };
         if let Some((_, other)) = services.insert(service.name.clone(), (node, service)) {
-            node.refuse(format!("the service at {} is called `{}` too", other.place, other.name));
+            node.refuse(format!("the service at {} is also named `{}`", other.place, other.name));
         }
     }
     (services.into_values().collect(), private)
@@ -236,7 +239,10 @@ impl Context<'_> {
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
         let files = self.with_data.then_some(files);
         if let Some(build) = build.filter(|it| it.is_standalone()) {
-            build.disregard("nothing is built here");
+            build.disregard(
+                "images are not built when a Compose file is deployed without its project \
+                 directory",
+            );
         }
         let build = build.filter(|it| !it.is_standalone());
         let build = build
@@ -250,8 +256,9 @@ impl Context<'_> {
         Ok(Service { name, place: node.place(), spec, dependencies, build, is_built, pull })
     }
 
-    /// Adds the routes in `x-routes` to those that the service's label has set. They name a secret
-    /// or a config of the stack by its key, which is replaced here by its name in the cluster.
+    /// Adds the routes in `x-routes` to the routes set by the service's label. A route may refer to
+    /// a secret or config of the stack by its Compose key, which is replaced here by its name in
+    /// the cluster.
     fn add_routes(&self, all: &mut Vec<Route>, service: &mut Fields<'_>) {
         all.extend(routes::routes(service.items("x-routes")));
         for name in all.iter_mut().filter_map(|route| route.basic_auth.as_mut()) {
@@ -268,8 +275,9 @@ impl Context<'_> {
         }
     }
 
-    /// Adds the variables in `x-secret-env` to those that the service's label has set. They name a
-    /// secret of the stack by its key, which is replaced here by its name in the cluster.
+    /// Adds the variables in `x-secret-env` to the variables set by the service's label. Each
+    /// refers to a secret of the stack by its Compose key, which is replaced here by its name in
+    /// the cluster.
     fn add_secret_variables(&self, spec: &mut ServiceSpec, service: &mut Fields<'_>) {
         let all = &mut spec.shoal.secret_env;
         for name in all.values_mut() {
@@ -285,8 +293,8 @@ impl Context<'_> {
         }
     }
 
-    /// Adds the settings of the volumes that a service mounts. A secret of the stack is named by
-    /// its key.
+    /// Adds the policies of the volumes that a service mounts. A policy refers to a secret of the
+    /// stack by its Compose key.
     fn add_volume_policies(&self, spec: &mut ServiceSpec) {
         let mounts = &spec.task_template.container_spec.mounts;
         let mounted: BTreeSet<_> = mounts.iter().map(|mount| mount.source.as_str()).collect();
@@ -337,7 +345,7 @@ impl Context<'_> {
         Ok(image)
     }
 
-    /// `None` if there is nothing to wait for.
+    /// Reads one entry of `depends_on`. Returns `None` if there is nothing to wait for.
     fn dependency(&self, key: &str, node: &Node) -> Result<Option<Dependency>> {
         let mut fields = Fields::of(node)?;
         let mut condition = fields.with("condition", condition).unwrap_or(Condition::Started);
@@ -347,7 +355,7 @@ impl Context<'_> {
         let services = self.project.root.get("services").ok_or(Error::Reported)?;
         let Some(other) = services.get(key) else {
             if required && self.project.disabled.contains_key(key) {
-                return Err(node.error("no chosen profile enables that service: use --profile"));
+                return Err(node.error("no active profile enables that service: use --profile"));
             }
             if required {
                 let hint = suggestion(key, services.entries()?.into_iter().map(|(key, _)| key));
@@ -359,7 +367,10 @@ impl Context<'_> {
         let is_job =
             mode.is_some_and(|mode| mode.ends_with("-job")) || other.get("x-schedule").is_some();
         if condition == Condition::Completed && !is_job {
-            node.warn("only a job completes, so this waits until it is ready: give it `deploy.mode: replicated-job`");
+            node.warn(
+                "that service is not a job and never completes, so this service waits until it is \
+                 ready instead: set `deploy.mode: replicated-job` on that service",
+            );
             condition = Condition::Healthy;
         }
         Ok(Some(Dependency { service: self.stack.service(key), condition, required, restart }))
@@ -403,7 +414,7 @@ impl Context<'_> {
                 spec.data = Some(Base64(data));
             }
             if all.iter().any(|it| it.name == name && (it.spec.is_some() || spec.is_some())) {
-                node.refuse(format!("another {kind} has the name `{name}` too"));
+                node.refuse(format!("another {kind} is also named `{name}`"));
             }
             all.push(Secret { kind, key: key.to_owned(), name, place: node.place(), spec });
         }
@@ -414,8 +425,11 @@ impl Context<'_> {
         let data = declared.data(&self.project.files)?;
         let bytes = data.len();
         let most = kind.bytes_max() - 1;
-        let wrong =
-            || declared.node.error(format!("it has {bytes} bytes: a {kind} has 1 to {most}"));
+        let wrong = || {
+            declared
+                .node
+                .error(format!("it has {bytes} bytes, but a {kind} must have 1 to {most} bytes"))
+        };
         (1..=most).contains(&bytes).then_some(data).ok_or_else(wrong)
     }
 }
@@ -440,12 +454,13 @@ fn finish(mut service: Fields<'_>) {
     }
     service.with("runtime", |node| {
         let why = match node.text()? {
-            "" | "runc" | "crun" | "io.containerd.runc.v2" => "Shoal has its own",
-            "nvidia" => "ask for GPUs with `gpus: all`",
+            "" | "runc" | "crun" | "io.containerd.runc.v2" => "Shoal uses its own runtime",
+            "nvidia" => "request GPUs with `gpus: all`",
             _ => {
-                return Err(
-                    node.error("not supported: the task would run without that sandbox; remove it")
-                );
+                return Err(node.error(
+                    "not supported: the task would run without that runtime's sandbox; remove \
+                         this key",
+                ));
             }
         };
         node.disregard(why);
@@ -503,13 +518,15 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
             service.dependencies.iter().find_map(|on| waiting.get(&on.service).copied())
         };
         if left.iter().all(|(_, it)| awaited(it).is_some()) {
-            // Every remaining service waits for another. After as many steps as there are services,
-            // the walk must be inside a cycle.
+            // Every remaining service waits for another, so there is a cycle. Following
+            // dependencies for as many steps as there are services must end on a service in that
+            // cycle.
             let at = (0..left.len()).fold(0, |at, _| awaited(&left[at].1).unwrap_or(at));
             let (node, service) = &mut left[at];
-            node.get("depends_on")
-                .unwrap_or(node)
-                .warn("it is part of a cycle, so this service waits for none of the others");
+            node.get("depends_on").unwrap_or(node).warn(
+                "the dependencies form a cycle, so this service does not wait for the other \
+                     services",
+            );
             service.dependencies.retain(|on| !waiting.contains_key(&on.service));
         }
         let mut ready: Vec<_>;

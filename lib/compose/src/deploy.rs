@@ -32,7 +32,10 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     let schedule = either(deploy.take("x-schedule"), service.take("x-schedule"), schedule);
     let mode = mode(&mut deploy, service, schedule.is_some());
     if mode.is_job() {
-        deploy.disregard("update_config rollback_config", "changing a job runs it again");
+        deploy.disregard(
+            "update_config rollback_config",
+            "a job has no rolling update, and runs again when it is changed",
+        );
     }
     let mut hardware = Hardware::default();
     let resources = deploy.inner("resources", |it| resources(it, service, &mut hardware));
@@ -117,7 +120,8 @@ fn either<T: PartialEq>(
     long.or(short).map(|(_, value)| value)
 }
 
-/// A service with a schedule is a job, whichever mode it names.
+/// Reads the service's mode. A service with a schedule is always a job, whichever mode the file
+/// specifies.
 fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>, has_schedule: bool) -> ServiceMode {
     let long = deploy.take("replicas");
     let short = service.take("scale");
@@ -322,7 +326,7 @@ fn resources(
     service.disregard(
         "cpu_count cpu_percent cpu_rt_period cpu_rt_runtime cpuset blkio_config \
          oom_kill_disable storage_opt cgroup_parent",
-        "services have only the limits of `deploy.resources`",
+        "services support only the limits in `deploy.resources`",
     );
     limits.done();
     reserved.done();
@@ -337,10 +341,11 @@ fn generic(fields: &mut Fields<'_>) -> GenericResource {
     GenericResource { discrete_resource_spec: Some(discrete), named_resource_spec: None }
 }
 
-/// Swarm ignores this key, so a weight that is too large is clamped instead of rejected.
+/// Reads `cpu_shares`. Swarm ignores this key, so a weight that is too large is clamped instead of
+/// rejected.
 fn cpu_shares(node: &Node) -> Result<u16> {
     Ok(read::count(node)?.try_into().unwrap_or_else(|_| {
-        node.warn(format!("the weight is lowered to {}, the largest that a service has", u16::MAX));
+        node.warn(format!("the weight is lowered to {}, the maximum for a service", u16::MAX));
         u16::MAX
     }))
 }
@@ -352,7 +357,8 @@ fn cpu_quota(service: &mut Fields<'_>) -> Option<i64> {
     Some(quota?.saturating_mul(1_000_000_000) / period.unwrap_or(CPU_PERIOD_DEFAULT_US))
 }
 
-/// The Compose file gives the total of memory and swap, but the API takes only the swap.
+/// Returns the swap limit. The Compose file gives the total of memory and swap, but the API expects
+/// the swap alone.
 fn swap(node: &Node, memory: Option<i64>) -> Result<Option<i64>> {
     match (node.text()?, memory) {
         ("0", _) | ("-1", None) => return Ok(None),
@@ -366,7 +372,7 @@ fn swap(node: &Node, memory: Option<i64>) -> Result<Option<i64>> {
 }
 
 impl Hardware {
-    /// An item of `reservations.devices` or of `gpus`.
+    /// Adds the device request in one item of `reservations.devices` or of `gpus`.
     fn request(&mut self, node: &Node, is_gpu: bool) -> Result<()> {
         let mut fields = Fields::of(node)?;
         let driver = fields.text("driver").unwrap_or_default();
@@ -384,7 +390,7 @@ impl Hardware {
             }
             (None, Some(names)) if driver == "cdi" => self.devices.extend(names),
             _ if !matches!(driver, "" | "nvidia") || !is_gpu => {
-                node.disregard("expected GPUs of NVIDIA, or `driver: cdi` with `device_ids`");
+                node.disregard("expected NVIDIA GPUs, or `driver: cdi` with `device_ids`");
             }
             (Some(count), None) if !matches!(count.text()?, "all" | "-1") => {
                 self.generic.push(GenericResource::discrete(GPU_RESOURCE, read::count(count)?));

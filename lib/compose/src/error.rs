@@ -1,9 +1,9 @@
-//! Why Compose files can't be used.
+//! The errors that make Compose files unusable.
 
 use std::io;
 use std::path::Path;
 
-/// Why Compose files can't be used.
+/// The errors that make Compose files unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// One problem per line. A line begins with `FILE:LINE` if the problem has a location.

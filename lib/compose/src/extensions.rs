@@ -11,9 +11,9 @@ use crate::node::Node;
 pub(crate) const DIALECT: &str = "x-dialect";
 pub(crate) const PATHS: &str = "x-paths";
 const ROUTES: &str = "x-routes";
-const ROUTES_ADVICE: &str = "host names and their options are `x-routes`, under a service";
+const ROUTES_ADVICE: &str = "set host names and their options with `x-routes`, under a service";
 
-/// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
+/// Shoal's own `x-` keys, grouped by the kind of object on which they are valid.
 const EXTENSIONS: [(&str, &[Key]); 5] = [
     ("service", keys::SERVICE),
     ("service", keys::DEPLOY),
@@ -22,26 +22,27 @@ const EXTENSIONS: [(&str, &[Key]); 5] = [
     ("secret or a config", keys::SECRET),
 ];
 
-/// Words that hint at what a key was meant for, each row with the correct way to express that. The
-/// first row that contains one of the key's words is used.
+/// Hints for unknown `x-` keys. Each row has words that suggest what the user meant, and the
+/// correct way to express it. The first row that contains one of the key's words is used.
 const GUESSES: [(&str, &str); 19] = [
-    ("backup restic", "backups are `x-backup`, under a volume"),
+    ("backup restic", "configure backups with `x-backup`, under a volume"),
     (
         "copy copies standby replicate replication failover",
-        "standby copies are `x-copies`, under a volume",
+        "configure standby copies with `x-copies`, under a volume",
     ),
-    ("snapshot", "snapshots are `x-snapshots`, under a volume"),
+    ("snapshot", "configure snapshots with `x-snapshots`, under a volume"),
     (
         "timezone tz zone overlap",
         "write `x-schedule: {cron: …, time_zone: …, overlap: …}` under a service",
     ),
     (
         "schedule scheduled scheduler cron crontab cronjob every interval periodic timer",
-        "a job gets its times from `x-schedule`, under a service",
+        "schedule a job with `x-schedule`, under a service",
     ),
     (
         "job once oneshot migrate migration",
-        "a job has `deploy.mode: replicated-job`, and others wait for it with `depends_on`",
+        "define a job with `deploy.mode: replicated-job`, and make other services wait for it \
+         with `depends_on`",
     ),
     (
         "stopped maintenance",
@@ -53,12 +54,12 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "autoscale autoscaling autoscaler scale scaling hpa",
-        "autoscaling is `x-autoscale`, under a service",
+        "configure autoscaling with `x-autoscale`, under a service",
     ),
     ("replica", "use `deploy.replicas`, or `x-autoscale`"),
     (
         "follow autoupdate watchtower",
-        "automatic image updates are `x-follow-image`, under a service",
+        "configure automatic image updates with `x-follow-image`, under a service",
     ),
     (
         "near apart affinity antiaffinity colocate spread placement rebalance",
@@ -70,7 +71,7 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "canary promote",
-        "start a canary with `shoal deploy --canary`, and `x-promote-after` promotes it \
+        "start a canary with `shoal deploy --canary`; use `x-promote-after` to promote it \
          automatically",
     ),
     (
@@ -81,9 +82,9 @@ const GUESSES: [(&str, &str); 19] = [
         "partition metadata limit",
         "use `deploy.resources`, or `x-on-partition`, `x-down-limit` or `x-cloud-metadata`",
     ),
-    ("secret", "a secret becomes a variable with `x-secret-env`, under a service"),
-    ("drain", "connection draining is `x-drain-timeout`, under a service"),
-    ("shoal", "Shoal's keys have no prefix but `x-`, such as `x-routes` and `x-schedule`"),
+    ("secret", "pass a secret as an environment variable with `x-secret-env`, under a service"),
+    ("drain", "configure connection draining with `x-drain-timeout`, under a service"),
+    ("shoal", "Shoal's keys use only the prefix `x-`, as in `x-routes` and `x-schedule`"),
 ];
 
 /// The mappings in a service that accept any key. A Shoal key that is indented too far silently
@@ -96,7 +97,7 @@ const OPEN_MAPPINGS: [&[&str]; 5] = [
     &["build", "labels"],
 ];
 
-/// Whether the key begins with `x-` and is none of Shoal's.
+/// Whether the key begins with `x-` and is not one of Shoal's keys.
 pub(crate) fn is_users_own(key: &str) -> bool {
     key.starts_with("x-")
         && !EXTENSIONS.iter().any(|(_, keys)| keys.iter().any(|own| own.name == key))

@@ -23,7 +23,7 @@ impl<'a> Fields<'a> {
         Ok(Self { left: node.entries()?.into_iter().collect(), known: Vec::new() })
     }
 
-    /// A null counts as absent.
+    /// Consumes `key`, and returns its value. A null value counts as absent.
     pub(crate) fn take(&mut self, key: &'static str) -> Option<&'a Node> {
         self.known.push(key);
         self.left.remove(key).filter(|node| !node.is_null())
@@ -33,7 +33,7 @@ impl<'a> Fields<'a> {
     pub(crate) fn required(&mut self, key: &'static str, owner: &Node) -> Result<&'a Node> {
         self.take(key).ok_or_else(|| {
             let typo = self.left.keys().find(|other| !suggestion(other, [key]).is_empty());
-            let hint = typo.map(|typo| format!("; did you mean it by `{typo}`?"));
+            let hint = typo.map(|typo| format!("; is `{typo}` a misspelling of it?"));
             owner.error(format!("`{key}` is required{}", hint.unwrap_or_default()))
         })
     }
@@ -64,7 +64,7 @@ impl<'a> Fields<'a> {
         self.with(key, Self::of).unwrap_or_default()
     }
 
-    /// Like [`Self::with`], but an absent or wrong key has the default value.
+    /// Like [`Self::with`], but returns the default value if the key is absent or invalid.
     pub(crate) fn read<T: Default>(
         &mut self,
         key: &'static str,
@@ -111,7 +111,7 @@ impl<'a> Fields<'a> {
         self.done();
     }
 
-    /// Reports every key that is left.
+    /// Reports every key that was not consumed.
     pub(crate) fn done(self) {
         for (&key, &node) in &self.left {
             if node.source.report.is_full() {
@@ -123,7 +123,7 @@ impl<'a> Fields<'a> {
             }
             let hint =
                 Some(suggestion(key, self.known.iter().copied())).filter(|it| !it.is_empty());
-            let hint = hint.unwrap_or_else(|| "; keys of your own begin with `x-`".to_owned());
+            let hint = hint.unwrap_or_else(|| "; custom keys must begin with `x-`".to_owned());
             Node { key: key.into(), ..node.with_text("") }.refuse(format!("unknown key{hint}"));
         }
     }
@@ -174,7 +174,8 @@ impl<'a, T> Section<'a, T> {
         self.entries.entry(key).or_insert(Some(value));
     }
 
-    /// The entry that `user` names by `key`.
+    /// Returns the entry for `key`. If there is none, the error is located at `user`, the node that
+    /// refers to it.
     pub(crate) fn find(&self, key: &str, user: &Node) -> Result<&T> {
         let Some(entry) = self.entries.get(key) else {
             let kind = self.kind;

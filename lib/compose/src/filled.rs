@@ -31,14 +31,14 @@ pub(crate) struct Variable {
     pub(crate) key: VariableKey,
     pub(crate) value: String,
     pub(crate) origin: Origin,
-    /// The values from the cluster that this variable's line in an env file used.
+    /// The variables from the cluster that this variable's line in an env file refers to.
     pub(crate) inputs: Vec<Rc<Variable>>,
 }
 
 /// Where a value came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The process's environment, or a line of a file that uses it.
+    /// The process's environment, or a line of a file that refers to an environment variable.
     Environment,
     /// A file that is part of the commit.
     Git,
@@ -67,7 +67,7 @@ impl Filled {
             .into_variable(VariableKey { file: String::new(), name: name.into() }, origin)
     }
 
-    /// Makes the whole text the value of one more variable.
+    /// Records that the whole text is the value of the variable `key`.
     pub(crate) fn into_variable(mut self, key: VariableKey, origin: Origin) -> Self {
         let is_of_command = key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str());
         let all = self.shown.iter().chain(&self.tested);
@@ -106,7 +106,8 @@ impl Filled {
     /// Splits the text into pieces, so that the cluster can later substitute a new value for each
     /// variable.
     pub(crate) fn secret_pieces(&self) -> Vec<SecretPiece> {
-        // Each mark consists of its range in the text, its variable, and the end of its default.
+        // Each mark is a tuple of a range in the text, the variable there, and the offset at which
+        // that variable's default ends.
         let mut marks: Vec<(Range<usize>, Option<&VariableKey>, usize)> = Vec::new();
         for (at, key) in &self.defaults {
             marks.extend([(at.start..at.start, Some(key), at.end), (at.end..at.end, None, 0)]);
@@ -139,7 +140,7 @@ impl Filled {
         self
     }
 
-    /// The first variable of this origin that the text has.
+    /// Returns the first variable with this origin whose value appears in the text.
     pub(crate) fn first_of(&self, origin: Origin) -> Option<&Variable> {
         self.shown.iter().map(|variable| &**variable).find(|variable| variable.origin == origin)
     }

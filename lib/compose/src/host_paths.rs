@@ -81,7 +81,7 @@ fn is_for_one_task(source: &str) -> bool {
         && [".Task.ID", ".Task.Name", ".Node"].iter().any(|it| source.contains(it))
 }
 
-/// The value of a key in the item of the service's `volumes` that became `mount`.
+/// Returns the boolean `key` of the item in the service's `volumes` that `mount` was built from.
 fn flag(service: &Node, mount: &Mount, key: &str) -> Option<bool> {
     let items = service.get("volumes").map(Node::children).unwrap_or_default();
     let item = items.into_iter().rfind(|it| it.text_at("target") == Some(mount.target.as_str()));

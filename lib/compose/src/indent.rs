@@ -11,8 +11,8 @@ pub(crate) fn indented(text: &str) -> String {
     let mut out = String::new();
     let mut flow = Flow::default();
     let mut margin = 0;
-    // Lines deeper than this column continue a block scalar or a plain one, where brackets and
-    // quotes mean nothing.
+    // Lines indented deeper than this column continue a block scalar or a plain scalar, in which
+    // brackets and quotes are ordinary characters.
     let mut scalar_column = None;
     for line in text.split_inclusive('\n') {
         let content = line.trim_start_matches([' ', '\t']);
@@ -32,14 +32,15 @@ pub(crate) fn indented(text: &str) -> String {
                 None | Some('#') => {}
                 Some(_) => scalar_column = Some(column),
             }
-            // Go also takes a tab between a key and its value.
+            // Go's YAML parser also accepts a tab between a key and its value, so replace that tab
+            // with a space.
             out.extend([&line[..line.len() - value.len()].replace(":\t", ": "), value]);
         }
     }
     out
 }
 
-/// The column of the key or dash that the line's value belongs to, and that value, up to the end of
+/// Splits a line into the column of its key or dash, and the value that follows, up to the end of
 /// the line.
 pub(crate) fn value_of(line: &str) -> (usize, &str) {
     let column_of = |rest: &str| line.len() - rest.len();
@@ -56,7 +57,8 @@ pub(crate) fn value_of(line: &str) -> (usize, &str) {
     (column, without_properties(rest))
 }
 
-/// The comment at the end of a line, from its `#`, if no quote is open when the line begins.
+/// Returns the comment at the end of a line, including its `#`. The line must not begin inside a
+/// quoted string.
 pub(crate) fn comment_of(line: &str) -> Option<&str> {
     Flow::default().scan(value_of(line).1).map(str::trim_end)
 }
@@ -78,7 +80,7 @@ fn after_key(text: &str) -> Option<&str> {
     colons.map(|(at, _)| &text[at + 1..]).find(|rest| rest.starts_with(char::is_whitespace))
 }
 
-/// The brackets and the quote that are open.
+/// Tracks which brackets and which quote are open while lines are scanned.
 #[derive(Default)]
 struct Flow {
     depth: usize,
@@ -99,7 +101,7 @@ impl Flow {
         self.depth > 0 || self.quote.is_some()
     }
 
-    /// Returns the comment that ends the line.
+    /// Scans one line, updating the state. Returns the comment at its end, if any.
     fn scan<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         let mut letters = line.chars();
         let mut after_space = true;

@@ -188,12 +188,12 @@ fn words<T: Word>() -> Vec<&'static str> {
     T::ALL.iter().map(|(word, _)| *word).collect()
 }
 
-/// The keys in a list such as `a, b or c`, each with a single value.
+/// Splits a list such as `a, b or c` into keys, each of which takes a single value.
 fn listed(keys: &'static str) -> Vec<(&'static str, Shape)> {
     keys.split(", ").flat_map(|part| part.split(" or ")).map(|key| (key, Value)).collect()
 }
 
-/// A later entry replaces an earlier one of the same name.
+/// Returns the keys of a route, with their shapes. If a name is listed twice, the later entry wins.
 fn route() -> Vec<(&'static str, Shape)> {
     const SEVERAL: Shape = Either(&[Value, List(&Value)]);
     const OWN: &[(&str, Shape)] = &[

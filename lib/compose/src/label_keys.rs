@@ -27,9 +27,8 @@ pub(crate) fn add<T: HasSettings>(
                 let mut alone = spec_with(Labels::from([(label.clone(), text.clone())]));
                 alone.labels_to_settings().map_err(|err| node.error(err.reason))?;
                 if labels.insert(label.clone(), text.clone()).is_some_and(|other| other != text) {
-                    return Err(
-                        node.error(format!("it contradicts the label `{label}`: remove that"))
-                    );
+                    return Err(node
+                        .error(format!("it contradicts the label `{label}`: remove that label")));
                 }
                 Ok(())
             });

@@ -11,7 +11,8 @@ use crate::secret_data::SecretData;
 use crate::yaml;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The text for `resolved`. `None` if the file's top level is not a plain mapping.
+/// Returns `resolved` as YAML in the layout of the user's file. Returns `None` if the file's top
+/// level is not a plain mapping.
 pub(crate) fn write(
     lines: &[&str],
     written: &Node,
@@ -38,13 +39,13 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// No line of the section `secrets` is ever copied, because its comments may hold old
-    /// passwords.
+    /// Writes the top-level mapping. No line of the `secrets` section is ever copied, because its
+    /// comments may contain old passwords.
     fn top_level(&mut self, top: &Outline<'a>, written: &Node, resolved: &Node) {
         let keys = keys_by_line(written);
         let key_of = |entry: &Entry<'_>| keys.get(&entry.lines.first).copied();
-        // Any of the user's own `x-` keys may contain a secret's data, which the secret includes
-        // through an alias.
+        // If the `secrets` section may use a YAML alias, any of the user's own `x-` keys could
+        // contain a secret's data, so those keys are dropped.
         let keeps_own_keys = match top.entries.iter().find(|it| key_of(it) == Some("secrets")) {
             Some(entry) => !entry.lines.all.iter().any(|line| line.contains('*')),
             None => written.get("secrets").is_none(),
@@ -62,7 +63,8 @@ impl<'a> Writer<'a> {
                 && self.can_copy(entry)
                 && !entry.lines.all.iter().any(|line| self.secrets.is_in(line))
                 && child(written, key).is_some_and(|node| !self.secrets.is_below(node));
-            // The first comment is about the whole file.
+            // Keep the comment above the first entry even if that entry is dropped, because it
+            // describes the whole file.
             if index == 0 || is_own || value.is_some() {
                 self.remarks(above);
             }
@@ -141,8 +143,8 @@ impl<'a> Writer<'a> {
             }
         }
         if !has_lost_merge {
-            // Leave out the keys that the user's text already implies: a YAML merge, or the rule
-            // that makes a service a job, gives them the same values again.
+            // Don't add keys that the user's text already implies. Parsing the output restores the
+            // same values, through a YAML merge or the rule that turns a service into a job.
             missing
                 .retain(|key, value| !child(written, key).is_some_and(|it| it.has_value_of(value)));
         }
@@ -206,7 +208,7 @@ impl<'a> Writer<'a> {
 
     /// Writes `node` in place of the entry. The comments from within the entry go above it.
     fn replace(&mut self, column: usize, entry: &Entry<'a>, node: &Node) {
-        // In a block of text, `#` begins no comment.
+        // Skip entries with a block scalar, in which `#` does not start a comment.
         if !entry.lines.all.iter().any(|line| value_of(line).1.starts_with(['|', '>'])) {
             let comments = entry.body().all.iter().copied().filter_map(comment_of);
             let lines: Vec<_> =
@@ -270,7 +272,7 @@ fn wrapped(outline: &Outline<'_>, key: &str, value: &Node) -> Node {
     })
 }
 
-/// Unlike [`Node::get`], this also finds a key without a value.
+/// Returns the child at `key`. Unlike [`Node::get`], this also finds a key without a value.
 fn child<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
     let Body::Map(entries) = &node.body else { return None };
     entries.get(key)
@@ -280,7 +282,8 @@ fn keys_by_line(node: &Node) -> BTreeMap<usize, &str> {
     yaml::in_order(node).into_iter().map(|(key, value)| (value.line, key)).collect()
 }
 
-/// The last blank line and the comments after it. Those before it belong to the section above.
+/// Returns the last blank line and the comments after it. Earlier comments belong to the section
+/// above.
 fn last_paragraph<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
     &lines[lines.iter().rposition(|line| line.trim().is_empty()).unwrap_or(lines.len())..]
 }

@@ -79,8 +79,8 @@ pub use together::spreads_itself;
 use shoal_wire::v1::stack::StackBasis;
 use std::path::Path;
 
-/// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment,
-/// for the fuzzer. `read` is given the absolute path of each file.
+/// An entry point for the fuzzer. Returns the output of `shoal stack config` for `/compose.yaml`,
+/// without variables from the environment. `read` is given the absolute path of each file.
 pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, Error> {
     let input = Input {
         dir: "/".into(),

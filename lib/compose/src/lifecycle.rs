@@ -48,9 +48,9 @@ pub(crate) fn check(root: &Node, services: &[(&str, &Node)]) {
         let mut named = addresses_in(node.as_text().unwrap_or_default());
         if let Some((address, owner)) = named.find_map(|address| owners.get_key_value(&address)) {
             node.refuse(format!(
-                "`{address}` would be unreachable, because a task can't have a fixed address: \
-                 write the name `{owner}`; where only an address will do, publish the port of \
-                 `{owner}` and write the address of a node"
+                "`{address}` would be unreachable, because a task can't have a fixed address: use \
+                 the name `{owner}` instead; if an IP address is required, publish the port of \
+                 `{owner}` and use the address of a node"
             ));
         }
     }
@@ -63,18 +63,20 @@ fn refuse_shared_namespaces(service: &Node) {
         {
             node.refuse(format!(
                 "not supported: a task can't join a namespace of `{other}`; run both programs in \
-                 one image, or remove this key and let them talk through a network or a volume"
+                 one image, or remove this key and let them communicate through a network or a \
+                 volume"
             ));
         }
     }
 }
 
-/// A hook prepares or saves what the program needs, so leaving it out is not safe.
+/// Rejects a service with lifecycle hooks. A hook prepares or saves data that the program needs, so
+/// ignoring it would not be safe.
 fn refuse_hooks(service: &Node) {
     let hooks = ["pre_start", "post_start", "pre_stop"].map(|key| service.get(key));
     for node in hooks.into_iter().flatten().filter(|node| !node.children().is_empty()) {
         node.refuse(
-            "not supported: services run no hooks; run the command in the `entrypoint`, or in a \
+            "not supported: services have no hooks; run the command in the `entrypoint`, or in a \
              job that this service depends on",
         );
     }

@@ -25,7 +25,7 @@ const STDIN: &str = "-";
 pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "configs"];
 
-/// Everything that the result depends on.
+/// All the inputs for loading a project.
 pub struct Input<'a> {
     /// The working directory.
     pub dir: PathBuf,
@@ -63,15 +63,15 @@ pub struct Project<'a> {
 }
 
 impl Project<'_> {
-    /// The files of the secrets and the env files, which no image should have. Some of them may not
-    /// exist.
+    /// Returns the secret files and env files, which must not be copied into any image. Some of
+    /// them may not exist.
     pub fn private_files(&self) -> BTreeSet<PathBuf> {
         let secrets = self.root.get("secrets").and_then(|section| section.entries().ok());
         let secrets = secrets.unwrap_or_default().into_iter();
         let paths = secrets.filter_map(|(_, secret)| secret.get("file")?.path().ok());
         let targets = self.root.get(TARGETS).map(Node::children).unwrap_or_default();
         let of_targets = targets.into_iter().filter_map(|it| it.get("env_file")?.path().ok());
-        // `.env` is private even if another env file is read in its place, because it then has the
+        // `.env` is private even if another env file is read instead, because it then contains the
         // values of another stack.
         let usual = self.root.source.dir.join(".env");
         paths.chain(of_targets).chain([usual]).chain(self.env_paths.iter().cloned()).collect()
@@ -100,7 +100,7 @@ impl Project<'_> {
     }
 }
 
-/// What the files say about the project as a whole.
+/// The project-wide settings in the Compose files: the name and the targets.
 #[derive(Debug, Clone, Default)]
 pub struct Heading {
     /// See [`Project::name`].
@@ -228,7 +228,7 @@ impl<'a> Named<'a> {
 
     fn by(node: &'a Node) -> Result<Self> {
         if node.text()?.contains("://") || node.text()?.starts_with("git@") {
-            return Err(node.error("remote files are not supported: download it first"));
+            return Err(node.error("remote files are not supported: download the file first"));
         }
         Ok(Self { path: node.path()?, by: Some(node) })
     }
@@ -238,7 +238,7 @@ struct Loader<'a, 'b> {
     input: &'b Input<'a>,
     fill: Interpolation<'a>,
     sources: VariableSources<'a>,
-    /// The files whose `include` is being read.
+    /// The stack of files whose `include` is currently being processed.
     including: Vec<PathBuf>,
     /// The files that `extends` has read for the present project.
     bases: BTreeMap<PathBuf, Rc<Node>>,
@@ -337,7 +337,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         }
     }
 
-    /// Returns `outer` together with the defaults that the env files and the cluster give.
+    /// Returns the variables in `outer`, plus default values from the env files and the cluster.
     fn variables(
         &mut self,
         dir: &Path,
@@ -408,7 +408,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(all)
     }
 
-    /// The documents of a file, as they are written.
+    /// Returns the YAML documents of a file, as written.
     fn parsed(&self, file: &Named<'_>, dir: &Path, variables: &Rc<Variables>) -> Result<Vec<Node>> {
         let text = self.fill.files.text(&file.path);
         let text = text.map_err(|err| unreadable(file.by, &file.path, err))?;
@@ -452,7 +452,9 @@ impl<'a, 'b> Loader<'a, 'b> {
         let link = format!("`{name}` in {}", document.source.name);
         if chain.contains(&link) || chain.len() >= CHAIN_MAX {
             let chain = chain.join(" → ");
-            return Err(extends.error(format!("a cycle, or too long a chain: {chain} → {link}")));
+            return Err(extends.error(format!(
+                "the references form a cycle, or too long a chain: {chain} → {link}"
+            )));
         }
         chain.push(link);
         let mut fields = Fields::of(&extends)?;
@@ -472,7 +474,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(merged)
     }
 
-    /// The file that an `extends` names. Its paths are relative to its own directory.
+    /// Loads the file that an `extends` refers to. Paths in that file are relative to its own
+    /// directory.
     fn base(&mut self, node: &Node) -> Result<Rc<Node>> {
         let file = Named::by(node)?;
         if let Some(known) = self.bases.get(&file.path) {
@@ -488,7 +491,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(base)
     }
 
-    /// Adds what `document` includes, so that later files can override that too.
+    /// Merges the files that `document` includes into it, so that later files can override their
+    /// content too.
     fn includes(&mut self, document: &mut Node) -> Result<()> {
         if let Some(tagged) = document.get_mut("include").filter(|node| node.tag.is_some()) {
             return Err(tagged.error("it can't be reset or overridden: use `!reset` on services"));
@@ -525,7 +529,7 @@ impl<'a, 'b> Loader<'a, 'b> {
                 if let Some(own) =
                     own.get(name).filter(|own| yaml::write(own, false) != yaml::write(node, false))
                 {
-                    node.refuse(format!("it conflicts with the one at {}", own.place()));
+                    node.refuse(format!("it conflicts with the definition at {}", own.place()));
                 }
                 own.insert(name.to_owned(), self.fill.files.copy(node)?);
             }
@@ -534,7 +538,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(())
     }
 
-    /// Moves `env_file` and `label_file` into the service, and gives bare variables their values.
+    /// Inlines the contents of `env_file` and `label_file` into the service, and fills in the
+    /// variables that are listed without a value.
     fn environment(&mut self, service: &mut Node) -> Result<()> {
         for (key, section) in [("env_file", "environment"), ("label_file", "labels")] {
             let Some(files) = service.remove(key) else { continue };
@@ -563,7 +568,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         let Body::Map(variables) = &mut variables.body else { return Ok(()) };
         for (name, node) in variables.iter_mut().filter(|(_, node)| node.is_null()) {
             let Some(value) = node.source.variables.get(name).cloned() else {
-                // The name may itself be the value of a variable.
+                // Keep the node's existing record of variables, because the name may itself have
+                // come from a variable.
                 let mut filled = node.filled.as_deref().cloned().unwrap_or_default();
                 filled.push(Filled::named(name, "", Origin::Unset));
                 node.filled = Some(Rc::new(filled));
@@ -638,8 +644,8 @@ impl<'a, 'b> Loader<'a, 'b> {
             let name = &key.name;
             if key.file == scope && !piece.stored && !stored.contains_key(name) {
                 file.refuse(format!(
-                    "the variable {name} had a value that is not stored, and now has none: deploy \
-                     with the file, or use `shoal env set --file {scope} {name}=VALUE`"
+                    "the variable {name} had a value that is not stored, so it now has no value: \
+                     deploy with the file, or use `shoal env set --file {scope} {name}=VALUE`"
                 ));
             }
         }
@@ -652,14 +658,15 @@ fn is_absent(err: &io::Error) -> bool {
     matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory)
 }
 
-/// The keys of a file. The specification ignores `version`, and [`Project::name`] reads `name`.
+/// Returns the top-level keys of a file, with `version` and `name` already consumed. The
+/// specification ignores `version`, and [`Project::name`] reads `name`.
 pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     let mut fields = Fields::of(root)?;
     fields.text("version");
     fields.text("name");
     // `load` has already merged the included files into the other sections.
     fields.take("include");
-    fields.disregard("models", "Shoal runs no models");
+    fields.disregard("models", "Shoal does not run AI models");
     Ok(fields)
 }
 

@@ -42,7 +42,8 @@ fn merge_at(key: &str, base: &mut Node, over: Node) {
     }
 }
 
-/// Items of a list with the same identity replace each other.
+/// Returns the key by which a list item is matched when lists are merged. An item replaces an
+/// earlier one with the same key.
 fn identity(key: &str, item: &Node) -> String {
     let text = item.as_text();
     let part = match key {
@@ -62,7 +63,7 @@ fn identity(key: &str, item: &Node) -> String {
     }
 }
 
-/// Removes what `!reset` has marked, once all files are merged.
+/// Removes the values tagged `!reset`. Call it once all files are merged.
 pub(crate) fn drop_resets(node: &mut Node) {
     match &mut node.body {
         Body::Map(entries) => entries.retain(|_, entry| entry.tag != Some(Tag::Reset)),

@@ -48,8 +48,8 @@ pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Dec
         options.labels = stack.labelled(fields.read("labels", read::pairs));
         options.driver_config.options = fields.read("driver_opts", read::pairs);
     }
-    // Otherwise a node that lacks an external volume would create a local volume instead, with
-    // different data.
+    // An external volume keeps any driver other than `local`. Without the driver, a node that lacks
+    // the volume would create a local volume instead, with different data.
     if !is_external || driver != "local" {
         options.driver_config.name = driver;
     }
@@ -73,7 +73,7 @@ pub(crate) fn mounts(
         if !read::flag(node)? {
             return Ok(None);
         }
-        node.warn("the task gets the socket of its node, but not your credentials for registries");
+        node.warn("the task gets the API socket of its node, but not your registry credentials");
         let bind = [("type", "bind"), ("source", DOCKER_SOCKET), ("target", DOCKER_SOCKET)];
         Ok(Some((node, mount(&node.with_texts(&bind), volumes, files)?)))
     });
@@ -81,7 +81,7 @@ pub(crate) fn mounts(
     last_of_each_target(all, |mount| PathBuf::from(&mount.target))
 }
 
-/// As in Compose, a later item replaces one with the same target.
+/// Keeps only the last item for each target, as Compose does.
 fn last_of_each_target<T>(all: Vec<(&Node, T)>, target: impl Fn(&T) -> PathBuf) -> Vec<T> {
     let last: BTreeMap<_, _> = all.iter().enumerate().map(|(at, it)| (target(&it.1), at)).collect();
     let stays = |(at, (node, item)): (usize, (&Node, T))| {
@@ -111,7 +111,8 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
         Bind => {
             mount.source = read::text(fields.required("source", node)?)?;
             mount.bind_options = fields.inner("bind", bind_options);
-            // These are only checked here, because their effect depends on the other services.
+            // These keys are only validated here. They are applied later, because their effect
+            // depends on the other services.
             fields.read(host_paths::SHARED, read::flag);
             fields.read(host_paths::CREATE, read::flag);
             if fields.read(host_paths::ONE_WRITER, read::flag) {
@@ -143,7 +144,8 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
     }
     for other in ["source", "bind", "volume", "tmpfs", "image"] {
         let why = format!("a mount of type `{kind}` ignores `{other}` and its options");
-        // The short syntax puts `:z` under `bind`, also for a volume.
+        // Don't warn about a `bind` that only has `selinux`: the short syntax puts `:z` there even
+        // for a volume.
         let is_only_label =
             |node: &Node| node.get("selinux").is_some() && node.children().len() == 1;
         fields.take(other).filter(|node| !is_only_label(node)).inspect(|node| node.warn(why));
@@ -174,7 +176,7 @@ fn target(node: &Node) -> Result<String> {
     }
 }
 
-/// `PATH[:OPTION,…]`
+/// Parses a tmpfs mount of the form `PATH[:OPTION,…]`.
 fn tmpfs(node: &Node) -> Result<Mount> {
     let (path, options) = node.text()?.split_once(':').unwrap_or((node.text()?, ""));
     let target = target(&node.with_text(path))?;
@@ -218,11 +220,10 @@ impl<'a> Declared<'a> {
             return Ok(Self { name, node, spec: None });
         }
         if let Some(driver) = fields.take("driver") {
-            return Err(
-                driver.error("there are no plugins: use `file`, `environment` or `external`")
-            );
+            return Err(driver
+                .error("Shoal has no driver plugins: use `file`, `environment` or `external`"));
         }
-        fields.disregard("driver_opts", "there is no driver");
+        fields.disregard("driver_opts", "no driver is used");
         let sources = ["file", "environment", "content"].map(|key| fields.take(key));
         let templating = |name: &str| Driver { name: name.to_owned(), ..Driver::default() };
         let mut spec = SecretSpec {
@@ -236,8 +237,8 @@ impl<'a> Declared<'a> {
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
-        // In the file that is stored with a stack's version, the `content` of secrets has been
-        // removed.
+        // A standalone text may give no source, because `content` is removed from secrets in the
+        // file that is stored with a stack's version.
         let count = sources.iter().flatten().count();
         if count > 1 || (count == 0 && !node.is_standalone()) {
             return Err(
@@ -253,7 +254,11 @@ impl<'a> Declared<'a> {
         let keeps = self.node.is_standalone() && self.node.get("content").is_none();
         let source = self.node.get("file").or(self.node.get("environment"));
         if let Some(source) = source.filter(|_| keeps) {
-            source.warn(format!("it is not read here, so `{}` keeps its data", self.name));
+            source.warn(format!(
+                "this source is not read when a Compose file is deployed without its project \
+                 directory, so `{}` keeps its current data",
+                self.name
+            ));
         }
         keeps
     }
@@ -293,7 +298,10 @@ impl<'a> Declared<'a> {
             supply.stored.variables.iter().filter(|it| it.state == VariableState::Unused);
         let has_news = is_given || unused.any(|new| text.shown.iter().any(|it| it.key == new.key));
         if lacks && has_news {
-            self.node.warn("some of its variables have no value here, so it keeps all of its data");
+            self.node.warn(
+                "some of its variables have no value in this deployment, so its current data is \
+                 kept unchanged",
+            );
         }
         lacks || (supply.prefers_stored && is_new(Origin::Local))
     }
@@ -306,7 +314,7 @@ impl<'a> Declared<'a> {
         if let Some(hidden) = self.node.secret_text().and_then(|it| it.first_of(Origin::Hidden)) {
             return Err(self.node.error(format!(
                 "only secrets use the variable {}, so the cluster does not interpolate it \
-                 anywhere else: give its value in the environment or in `.env`",
+                 anywhere else: set its value in the environment or in `.env`",
                 hidden.key.name
             )));
         }
@@ -319,7 +327,7 @@ impl<'a> Declared<'a> {
             None => self
                 .node
                 .text_at("content")
-                .ok_or_else(|| self.node.error("an external one can't be read"))?,
+                .ok_or_else(|| self.node.error("an external secret or config can't be read"))?,
         };
         files.spend(text.len()).map_err(|err| self.node.error(err))?;
         Ok(text.into())

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// The network of services that name none.
+/// The network for services that don't specify any.
 pub(crate) const DEFAULT: &str = "default";
 /// The most ports that a service may publish. A range counts in full, because it is expanded port
 /// by port.
@@ -33,7 +33,7 @@ const BRIDGE_PROTECTIONS: [(&str, &str); 3] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     Cluster,
-    /// Only on the node of a task, which is in that node's `bridge`.
+    /// Only on the task's own node, because the task is attached to that node's `bridge` network.
     OwnNode,
     /// A task listens directly on the ports of its node.
     HostNetwork,
@@ -87,7 +87,10 @@ pub(crate) fn network(
         for (key, open) in BRIDGE_PROTECTIONS {
             let option = node.get("driver_opts").and_then(|options| options.get(key));
             if let Some(option) = option.filter(|option| option.as_text() != Some(open)) {
-                option.refuse("an overlay lacks this protection: use `internal`, or give each port an address");
+                option.refuse(
+                    "an overlay network does not provide this protection: use `internal`, or \
+                     publish each port on a specific address",
+                );
             }
         }
     }
@@ -106,7 +109,10 @@ pub(crate) fn network(
     };
     fields.done();
     if driver != "overlay" {
-        node.warn("each node gives out the same addresses: keep its services on one node with a constraint");
+        node.warn(
+            "every node assigns the same IP addresses in this network: use a constraint to keep \
+             the network's services on one node",
+        );
     }
     Ok(Network { name, place: node.place(), spec: Some(spec) })
 }
@@ -114,7 +120,8 @@ pub(crate) fn network(
 fn driver(node: &Node, dialect: Dialect) -> Result<&str> {
     match node.text()? {
         "" => Ok("overlay"),
-        // Under Compose all members of a bridge reach each other, as they do in an overlay.
+        // With Compose's defaults a bridge becomes an overlay, so that all its members can still
+        // reach each other.
         "bridge" if dialect == Dialect::Compose => Ok("overlay"),
         "bridge" => {
             node.warn(
@@ -131,7 +138,8 @@ fn driver(node: &Node, dialect: Dialect) -> Result<&str> {
 fn ipam(fields: &mut Fields<'_>, is_on_lan: bool) -> Ipam {
     let subnet = |fields: &mut Fields<'_>| {
         if !is_on_lan {
-            fields.disregard("aux_addresses", "keep addresses free with `ip_range`");
+            fields
+                .disregard("aux_addresses", "use `ip_range` to keep addresses from being assigned");
         }
         IpamConfig {
             subnet: fields.read("subnet", read::text),
@@ -160,8 +168,8 @@ pub(crate) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option
     mode.reported(network(key, &settings, stack, Dialect::default()))
 }
 
-/// The `Networks` of the service `name`, in Docker's order. `aliases` has further names, each with
-/// the key of its network.
+/// Returns the network attachments of the service `name`, in Docker's order. `aliases` lists its
+/// extra names, each with the key of its network.
 pub(crate) fn attachments(
     service: &mut Fields<'_>,
     name: &str,
@@ -209,7 +217,7 @@ pub(crate) fn attachments(
     (attached.collect(), reach)
 }
 
-/// `host`, `bridge` or `none`, if the mode has an effect.
+/// Reads `network_mode`. Returns `host`, `bridge` or `none`, or `None` if the mode has no effect.
 fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     match node.text()? {
         "" | "default" => {}
@@ -229,7 +237,7 @@ fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
         }
         own @ ("host" | "bridge") => return Ok(Some(own)),
         other => match suggestion(other, ["host", "bridge", "none"]).as_str() {
-            "" => node.disregard("name other networks under `networks`"),
+            "" => node.disregard("list other networks under `networks`"),
             hint => return Err(node.error(format!("`{other}` is unknown{hint}"))),
         },
     }
@@ -241,8 +249,8 @@ fn attachment(fields: &mut Fields<'_>, is_on_lan: bool) -> NetworkAttachmentConf
         for fixed in ["ipv4_address", "ipv6_address"].into_iter().filter_map(|key| fields.take(key))
         {
             fixed.refuse(
-                "a task can't choose its address, and would take another machine's: narrow the \
-                 network's `ip_range` to this address",
+                "a task can't have a fixed address, and could be assigned another machine's \
+                 address: narrow the network's `ip_range` to this address",
             );
         }
     }
@@ -283,18 +291,23 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
             return Ok(Some(port));
         }
         (Reach::Cluster, true, true) => {
-            node.warn("every node publishes it on that address: mode `host` would open it on all addresses");
+            node.warn(
+                "every node publishes the port on that address, because mode `host` would open it \
+                 on all addresses",
+            );
             PublishMode::Ingress
         }
         (Reach::OwnNode, false, false) => {
             node.warn(
-                "only the node of a task publishes it, since the task is in that node's `bridge`",
+                "the port is published only on the node that runs the task, since the task is in \
+                 that node's `bridge` network",
             );
             PublishMode::Host
         }
         (Reach::OwnNode, _, true) => {
             return Err(node.error(
-                "in the network `bridge` it would be open on all addresses: remove `network_mode`",
+                "in the network `bridge`, the port would be open on all addresses: remove \
+                 `network_mode`",
             ));
         }
         (Reach::HostNetwork, ..) => {
@@ -312,12 +325,15 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
     Ok(Some(port))
 }
 
-/// `total` counts repeated ports too, so that it also bounds the work.
+/// Adds the ports of one `ports` item to `all`. `total` counts duplicate ports too, so that its
+/// limit also bounds the work.
 fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) -> Result<()> {
     let Written { address, published, targets, settings } = written;
     let count = published.len().max(targets.len());
     if *published.start() != 0 && targets.len() != 1 && targets.len() != published.len() {
-        return Err(node.error("give as many published ports as targets, or one target"));
+        return Err(
+            node.error("specify as many published ports as target ports, or a single target port")
+        );
     }
     if *total + count > PORTS_MAX {
         return Err(node.error(format!(
@@ -330,8 +346,8 @@ fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) 
         let known = all.get(&key).map(|port| &port.shoal.addresses);
         if known.is_some_and(|addresses| addresses.is_empty() != address.is_none()) {
             return Err(node.error(format!(
-                "{published}:{target} is published both on one address and on all: \
-                 remove one, or replace the ports of an earlier file with `ports: !override`"
+                "{published}:{target} is published both on one address and on all addresses: \
+                 remove one entry, or replace the ports of an earlier file with `ports: !override`"
             )));
         }
         let mut shoal = all.remove(&key).unwrap_or_default().shoal;
@@ -346,7 +362,7 @@ fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) 
 /// One item of `ports`, as the file gives it.
 struct Written {
     address: Option<IpAddr>,
-    /// 0 lets the cluster choose.
+    /// The published ports. 0 lets the cluster choose.
     published: RangeInclusive<u16>,
     targets: RangeInclusive<u16>,
     /// The name, the protocol and the mode.

@@ -23,7 +23,8 @@ const NAME_BYTES_MAX: usize = 255;
 
 pub(crate) type Entries = BTreeMap<String, Node>;
 
-/// A file, and what its paths and variables refer to.
+/// A Compose file, with the directory and the variables against which its paths and `${NAME}`
+/// references are resolved.
 #[derive(Debug)]
 pub(crate) struct SourceFile {
     /// The file's name, as messages show it.
@@ -42,35 +43,36 @@ pub(crate) struct SourceFile {
 pub(crate) struct Node {
     pub(crate) source: Rc<SourceFile>,
     pub(crate) line: usize,
-    /// The nearest key above it.
+    /// The nearest mapping key above this node.
     pub(crate) key: Rc<str>,
     pub(crate) tag: Option<Tag>,
     pub(crate) body: Body,
-    /// Whether the file gives it an anchor, so that it may be used elsewhere.
+    /// Whether the node has a YAML anchor, so that it may be reused elsewhere.
     pub(crate) is_anchored: bool,
-    /// For a path, what it was relative to as the user wrote it.
+    /// If the value is a path: the base that it was relative to as the user wrote it.
     pub(crate) path_start: PathStart,
     /// The interpolated text that the value came from, with its variables.
     pub(crate) filled: Option<Rc<Filled>>,
 }
 
-/// Where a path begins.
+/// The base from which a path is resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PathStart {
     Root,
-    /// The directory of its file.
+    /// The directory of the Compose file that contains the path.
     Directory,
     Home,
 }
 
-/// How a value affects the one that it is merged onto.
+/// A YAML tag that controls how a value is merged over an earlier value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tag {
     Reset,
     Override,
 }
 
-/// Scalars stay text until their key determines their type, so `1.10` and `0440` are not altered.
+/// The content of a node. Scalars stay text until their key determines their type, so `1.10` and
+/// `0440` are not altered.
 #[derive(Debug, Clone)]
 pub(crate) enum Body {
     Null,
@@ -155,7 +157,7 @@ impl Node {
         }
     }
 
-    /// The error for a text that is not `what`.
+    /// Returns an error which says that `what` was expected instead of this node's value.
     pub(crate) fn expected(&self, what: &str) -> Error {
         self.error(format!(
             "`{}`: expected {what}",
@@ -163,12 +165,13 @@ impl Node {
         ))
     }
 
-    /// The value of `result`. An error goes into the report, at the line of this node.
+    /// Returns the value of `result`, or adds its error to the report at this node's line and
+    /// returns `None`.
     pub(crate) fn reported<T>(&self, result: Result<T>) -> Option<T> {
         result.map_err(|err| self.source.report.error(&self.source.name, self.line, err)).ok()
     }
 
-    /// Reports an error and goes on.
+    /// Adds an error to the report, without stopping the load.
     pub(crate) fn refuse(&self, problem: impl Display) {
         self.reported::<()>(Err(self.error(problem)));
     }
@@ -228,7 +231,8 @@ impl Node {
         }
     }
 
-    /// An absent value becomes an empty mapping.
+    /// Returns the mapping's entries for modification. An absent value first becomes an empty
+    /// mapping.
     pub(crate) fn entries_mut(&mut self) -> Result<&mut Entries> {
         if self.is_null() {
             self.body = Body::Map(Entries::new());
@@ -282,7 +286,7 @@ impl Node {
         }
     }
 
-    /// Whether both have the same value, wherever and with whichever quotes they were written.
+    /// Whether both nodes have the same value, ignoring their locations and quoting.
     pub(crate) fn has_value_of(&self, other: &Self) -> bool {
         match (&self.body, &other.body) {
             (Body::Null, Body::Null) => true,
@@ -297,7 +301,7 @@ impl Node {
         }
     }
 
-    /// Whether it has an anchor, or anything in it has.
+    /// Whether this node or any of its descendants has a YAML anchor.
     pub(crate) fn has_anchor(&self) -> bool {
         self.is_anchored || self.children().into_iter().any(Self::has_anchor)
     }
@@ -312,7 +316,8 @@ impl Node {
         own + self.children().into_iter().map(Self::bytes).sum::<usize>()
     }
 
-    /// Whether its text has no project directory, so that no other file can be read.
+    /// Whether the node comes from a text without a project directory, so that no other file can be
+    /// read.
     pub(crate) fn is_standalone(&self) -> bool {
         self.source.dir.as_os_str().is_empty()
     }
@@ -328,7 +333,7 @@ impl Node {
             }
         };
         if path.is_relative() && self.is_standalone() {
-            return Err(self.error(format!("`{text}` is relative: write the absolute path")));
+            return Err(self.error(format!("`{text}` is a relative path: use an absolute path")));
         }
         if path.as_os_str().len() > PATH_BYTES_MAX {
             return Err(self.error("the path is too long"));

@@ -6,7 +6,7 @@
 /// Lines of a file, each with its line break.
 #[derive(Clone, Copy)]
 pub(crate) struct Lines<'a> {
-    /// The number of the first one, counted from 1.
+    /// The number of the first line, counted from 1.
     pub(crate) first: usize,
     pub(crate) all: &'a [&'a str],
 }
@@ -53,7 +53,8 @@ impl<'a> Entry<'a> {
 }
 
 impl<'a> Outline<'a> {
-    /// `None` if the lines are written in another way, such as in brackets.
+    /// Splits the lines into entries. Returns `None` if they are not in block style, for example if
+    /// they use brackets.
     pub(crate) fn of(Lines { first, all }: Lines<'a>) -> Option<Self> {
         let opening = all.iter().find(|line| !is_remark(line))?;
         if opening.trim_start().starts_with(['{', '[', '?', '&', '!', '|', '>']) {

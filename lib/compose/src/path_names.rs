@@ -5,7 +5,7 @@ use crate::error::Result;
 use crate::node::{Body, Node, PathStart};
 use std::path::{Path, PathBuf};
 
-/// What a path becomes in the cluster.
+/// What replaces a bind-mounted project path in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathSource {
     /// Files of the release, in the image with this name.
@@ -31,12 +31,14 @@ pub(crate) fn resolve(source: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// The name of the path that `mount` binds in the project at `dir`, unless that is a server's path.
+/// Returns the portable name of the path that `mount` binds in the project at `dir`, or `None` if
+/// it is a path on the server.
 pub(crate) fn of_mount(mount: &Node, dir: &Path) -> Option<String> {
     of_source(mount.get("source")?, dir)
 }
 
-/// The name of a path that has been [resolved](resolve), unless it was written as an absolute one.
+/// Returns the portable name of a path that has been [resolved](resolve), or `None` if it was
+/// written as an absolute path.
 pub(crate) fn of_source(source: &Node, dir: &Path) -> Option<String> {
     let text = source.as_text()?;
     let path = match source.path_start {
@@ -51,7 +53,7 @@ pub(crate) fn of_source(source: &Node, dir: &Path) -> Option<String> {
     Some(normal(&path.to_string_lossy()))
 }
 
-/// The name for a relative path as a user has written it.
+/// Normalizes a relative path, as the user wrote it, to its portable name.
 pub(crate) fn normal(text: &str) -> String {
     let mut parts = Vec::new();
     for part in text.split('/').filter(|part| !matches!(*part, "" | ".")) {

@@ -34,7 +34,8 @@ pub(crate) fn add(
 }
 
 fn affinity(item: &Node, is_own: impl Fn(&str) -> bool) -> Result<Affinity> {
-    // In `[db,prefer]` YAML sees two items, which would turn a preference into a rule.
+    // Reject an item that is really an option. YAML splits `[db,prefer]` into two items, which
+    // would turn a preference into a hard rule.
     let text = item.text()?;
     if (text == "prefer" && !is_own(text)) || text.starts_with("by=") {
         let way_out = r#"put quotes around the whole item, as in `["db,by=zone,prefer"]`"#;

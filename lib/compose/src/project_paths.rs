@@ -48,8 +48,8 @@ pub struct BoundPath {
 }
 
 impl Project<'_> {
-    /// Whether the files are read with Compose's defaults. Otherwise every bind mount is a path on
-    /// the server.
+    /// Whether the files are read with Compose's defaults, under which relative bind mounts can be
+    /// uploaded. Otherwise every bind mount is a path on the server.
     pub fn travels(&self, basis: &StackBasis) -> bool {
         let named = self.root.text_at(DIALECT).and_then(|text| text.parse::<Dialect>().ok());
         named.unwrap_or(basis.dialect) == Dialect::Compose
@@ -64,7 +64,9 @@ impl Project<'_> {
             let named = mounts.iter().filter_map(|mount| Some((self.name_of(mount)?, *mount)));
             for (count, (name, mount)) in named.enumerate() {
                 if count.max(all.len()) >= PATHS_MAX {
-                    mount.refuse(format!("a stack binds fewer than {PATHS_MAX} relative paths"));
+                    mount.refuse(format!(
+                        "a stack must have fewer than {PATHS_MAX} bind mounts with relative paths"
+                    ));
                     break;
                 }
                 let covered = covered(mount, &mounts);
@@ -151,7 +153,8 @@ impl Project<'_> {
         files.map(|(name, _)| name.clone()).filter(|name| !stated.contains_key(name)).collect()
     }
 
-    /// Writes the names of the chosen paths into `root`, in place of this machine's paths.
+    /// Replaces this machine's absolute paths in `root` by their portable names, for the paths that
+    /// `is_chosen` selects.
     pub(crate) fn name_paths(&self, root: &mut Node, is_chosen: impl Fn(&str) -> bool) {
         let services = root.get_mut("services").into_iter().flat_map(Node::children_mut);
         let lists = services.filter_map(|service| service.get_mut("volumes"));
@@ -169,7 +172,8 @@ impl Project<'_> {
     }
 }
 
-/// Replaces the binds of settled paths among the `mounts` of `service`.
+/// Replaces each bind mount in the `mounts` of `service` whose path the caller has chosen to upload
+/// or to keep in a volume.
 pub(crate) fn replace(
     project: &Project<'_>,
     stack: Namespace<'_>,
@@ -195,18 +199,24 @@ pub(crate) fn replace(
             None => {
                 if node.is_standalone() {
                     node.refuse(format!(
-                        "`{name}` is relative, and no file is read here: use `shoal deploy`, or \
-                         write the absolute path on the server"
+                        "`{name}` is a relative path, but the Compose file is deployed without \
+                         its project directory: use `shoal deploy`, or write the absolute path on \
+                         the server"
                     ));
                 }
                 continue;
             }
         };
         if let Some(shared) = node.get(host_paths::SHARED) {
-            shared.refuse("it applies only to a path on the servers: write an absolute source");
+            shared.refuse(
+                "it applies only to a path on the servers: use an absolute path as the source",
+            );
         }
         if let Some(key) = node.get(host_paths::ONE_WRITER) {
-            key.refuse("write it under the directory's volume, which is `dir-a` for `./a`");
+            key.refuse(
+                "set this key on the volume that stores the directory; for example, `./a` is \
+                 stored in the volume `dir-a`",
+            );
         }
         for (inner, place) in data_inside(project, &name) {
             let target = own.join(place);

@@ -62,8 +62,8 @@ pub(crate) fn cpus(node: &Node) -> Result<i64> {
     parsed(node, "a number of CPUs such as 0.5", shoal_units::parse_nano_cpus)
 }
 
-/// Octal, except for a bare number without a leading zero: YAML reads that as decimal, and so does
-/// Docker.
+/// Reads a file mode. It is octal, except for an unquoted number without a leading zero: YAML reads
+/// that as decimal, and so does Docker.
 pub(crate) fn mode(node: &Node) -> Result<u32> {
     let text = node.text()?;
     let is_decimal = matches!(node.body, Body::Plain(_)) && !text.starts_with('0');

@@ -23,7 +23,7 @@ pub(crate) struct Report {
     /// The number of errors, including repeated ones.
     error_count: Cell<usize>,
     warnings: RefCell<BTreeSet<Message>>,
-    /// A key that was meant for routes has no effect.
+    /// Whether a key that was probably meant to define routes was ignored.
     pub(crate) has_ignored_routes: Cell<bool>,
 }
 

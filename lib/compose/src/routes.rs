@@ -7,7 +7,7 @@ use crate::node::{Body, Node};
 use crate::read;
 use shoal_wire::docker::route::{OPTIONS, Route};
 
-/// Each item is the text of `--route`, or a mapping.
+/// Reads the routes. Each item is either a string in the syntax of `--route`, or a mapping.
 pub(crate) fn routes(items: &[Node]) -> Vec<Route> {
     each(items, |node| match node.as_text() {
         Some(text) => text.parse::<Route>().map_err(|why| node.error(why)),

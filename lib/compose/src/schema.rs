@@ -50,14 +50,15 @@ struct Schema {
     additional_properties: Option<bool>,
 }
 
-/// No key is required, because a file may only override a part of another.
+/// Returns the schema for a shape. No key is required, because a file may override just a part of
+/// another file.
 fn of(shape: Shape) -> Schema {
     let typed = |types: &[&'static str]| Schema { types: types.to_vec(), ..Schema::default() };
     let text = |pattern| Schema { pattern: Some(pattern), ..typed(&["string"]) };
     let any = |any_of| Schema { any_of, ..Schema::default() };
     match shape {
         Shape::Value => typed(&["string", "number", "boolean"]),
-        // A variable may stand for any value.
+        // Also accept any string with a `$`, because a variable may expand to a valid value.
         Shape::Flag => any(vec![typed(&["boolean"]), text(r"^(true|false|on|off|yes|no)$|\$")]),
         Shape::Words(words) => {
             any(vec![Schema { words: words(), ..Schema::default() }, text(r"\$")])
@@ -73,7 +74,8 @@ fn of(shape: Shape) -> Schema {
             let mut schema = Schema { additional_properties: Some(false), ..of(Shape::Value) };
             schema.types.push("object");
             for (name, shape) in others().into_iter().chain([(main, Shape::Value)]) {
-                // Editors offer one spelling, and accept the other.
+                // List the `_` spelling as a property, so that editors suggest it. The `-` spelling
+                // is only accepted.
                 schema.properties.insert(name.replace('-', "_"), of(shape));
                 if name.contains('-') {
                     schema.pattern_properties.insert(format!("^{name}$"), Schema::default());

@@ -15,7 +15,8 @@ const PART_BYTES_MIN: usize = 4;
 pub(crate) struct SecretData(Vec<String>);
 
 impl SecretData {
-    /// Collects what it can read. The conversion reports a secret whose data is missing.
+    /// Collects the data of all secrets that can be read. Missing data is skipped here, because the
+    /// conversion reports it.
     pub(crate) fn of(root: &Node, files: &Files<'_>) -> Self {
         let mut all = Vec::new();
         for secret in root.get("secrets").map(Node::children).unwrap_or_default() {

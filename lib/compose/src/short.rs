@@ -13,7 +13,8 @@ use std::path::Path;
 
 type Rewrite = fn(&mut Node) -> Result<()>;
 
-/// Where a rewrite applies, in this order. `*` is every item or value.
+/// The rewrites, each with the key path at which it applies. They run in this order. `*` matches
+/// every item or value.
 const REWRITES: &[(&str, Rewrite)] = &[
     ("services.*.environment", pairs),
     ("services.*.x-secret-env", pairs),
@@ -83,7 +84,7 @@ fn visit(node: &mut Node, path: &str, rewrite: &dyn Fn(&mut Node) -> Result<()>)
     }
 }
 
-/// `[KEY=VALUE, KEY]` becomes a mapping.
+/// Converts a list `[KEY=VALUE, KEY]` to a mapping.
 fn pairs(node: &mut Node) -> Result<()> {
     let Body::List(items) = &node.body else { return Ok(()) };
     let mut entries = Entries::new();
@@ -102,12 +103,14 @@ fn pairs(node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// `{HOST: IP}` and `{HOST: [IP]}` become `[HOST=IP]`, since the order of the lines counts.
+/// Converts `{HOST: IP}` and `{HOST: [IP]}` to the list `[HOST=IP]`, because the order of the lines
+/// matters.
 fn hosts(node: &mut Node) -> Result<()> {
     let Body::Map(entries) = &mut node.body else { return Ok(()) };
     let mut lines = Vec::new();
     for (host, addresses) in entries {
-        // The host's name is copied into one line for each address, so it is checked first.
+        // Check the length of the host name first, because it is copied into one line for each
+        // address.
         addresses.with_text(host).name()?;
         list(addresses)?;
         for address in addresses.items()? {
@@ -161,7 +164,7 @@ fn seccomp_profile(node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// `[SOURCE:]TARGET[:OPTION,…]`
+/// Expands the short mount syntax `[SOURCE:]TARGET[:OPTION,…]`.
 fn volume(node: &mut Node) -> Result<()> {
     if let Some(text) = node.as_text().filter(|_| !is_open(node)) {
         let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {

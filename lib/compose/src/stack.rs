@@ -9,7 +9,7 @@ use shoal_wire::docker::value::{Labels, Ulimit};
 
 /// The label with the name of the stack, on each of its objects.
 pub const LABEL_STACK: &str = shoal_model::messages::netstate::STACK_LABEL;
-/// The label of a service with its image as the file has it.
+/// The service label that stores the image name as written in the Compose file.
 pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 
 /// What a stack's files declare. Volumes are not separate objects: their options are part of each
@@ -97,7 +97,7 @@ pub struct Dependency {
     pub condition: Condition,
     /// Whether its failure keeps the dependent service from being deployed.
     pub required: bool,
-    /// Whether the dependent service gets new tasks when this one does.
+    /// Whether the dependent service's tasks are replaced whenever the dependency's tasks are.
     pub restart: bool,
 }
 
@@ -112,9 +112,9 @@ pub enum Condition {
 /// Where a service's image comes from, if the file says so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pull {
-    /// The name is resolved at each deployment.
+    /// The image name is resolved at each deployment.
     Always,
-    /// The name is resolved when it has changed.
+    /// The image name is resolved only when it has changed.
     Missing,
     Build,
 }
@@ -156,7 +156,7 @@ pub struct Build {
 }
 
 impl Build {
-    /// Whether both give the same image, perhaps under other names.
+    /// Whether both builds produce the same image, possibly with different tags.
     pub fn is_like(&self, other: &Self) -> bool {
         *self == Self { tags: self.tags.clone(), ..other.clone() }
     }

@@ -39,7 +39,10 @@ pub fn edited(
     let read = |path: &Path| match path.to_str() {
         Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),
         Some(".env") => Err(io::ErrorKind::NotFound.into()),
-        _ => Err(io::Error::other("no other file is read here: use `shoal stack deploy`")),
+        _ => Err(io::Error::other(
+            "only the Compose file itself is available, so other files can't be read: use \
+             `shoal stack deploy`",
+        )),
     };
     let files = [FILE_NAME.into()];
     let input = Input {
@@ -69,13 +72,13 @@ mod tests {
     #[test]
     fn what_depends_on_a_directory_or_on_another_file_is_an_error() {
         for (service, problem) in [
-            ("volumes: ['./data:/data']", "`./data` is relative"),
-            ("volumes: ['../../data:/data']", "is relative"),
-            ("volumes: ['~/data:/data']", "`~/data` is relative"),
-            ("env_file: /etc/passwd", "no other file is read here"),
-            ("env_file: [{path: /etc/passwd, required: false}]", "no other file is read here"),
-            ("extends: {file: /etc/passwd, service: b}", "no other file is read here"),
-            ("security_opt: ['seccomp=/etc/passwd']", "no other file is read here"),
+            ("volumes: ['./data:/data']", "`./data` is a relative path"),
+            ("volumes: ['../../data:/data']", "is a relative path"),
+            ("volumes: ['~/data:/data']", "`~/data` is a relative path"),
+            ("env_file: /etc/passwd", "other files can't be read"),
+            ("env_file: [{path: /etc/passwd, required: false}]", "other files can't be read"),
+            ("extends: {file: /etc/passwd, service: b}", "other files can't be read"),
+            ("security_opt: ['seccomp=/etc/passwd']", "other files can't be read"),
         ] {
             let text = format!("services: {{a: {{image: x, {service}}}}}");
             let message = standalone(&text, "s", &Default::default()).unwrap_err().to_string();

@@ -17,13 +17,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// A larger file loses its comments, which bounds the work.
+/// A file larger than this is stored without its comments and layout, which bounds the work.
 const LAYOUT_BYTES_MAX: usize = 256 << 10;
 /// The keys of a secret that are kept.
 const SECRET_KEYS: [&str; 7] =
     ["environment", "external", "file", "labels", "name", "template_driver", "x-on-change"];
-/// The mappings in an object whose keys are fixed, so that a key that begins with `x-` has no
-/// effect there.
+/// The nested mappings that have a fixed set of keys, so that an `x-` key in them has no effect.
 const FIXED_MAPPINGS: [&str; 4] = ["build", "deploy", "healthcheck", "logging"];
 
 impl Project<'_> {
@@ -71,7 +70,8 @@ impl Project<'_> {
 
     fn laid_out(&self, resolved: &Node, secrets: &SecretData) -> Option<String> {
         let mut text = self.files.text(&self.first_file).ok()?.replace("\r\n", "\n");
-        // To YAML a carriage return ends a line, so the lines would be counted differently.
+        // Give up on a lone carriage return: YAML treats it as a line break, so the parser's line
+        // numbers would differ from ours.
         if text.len() > LAYOUT_BYTES_MAX || text.contains('\r') {
             return None;
         }
@@ -137,8 +137,8 @@ fn drop_secrets(root: &mut Node, secrets: &SecretData) {
     }
 }
 
-/// Removes the user's own keys that have the data of a secret, for example as an anchor for its
-/// `content`.
+/// Removes the user's own `x-` keys that contain a secret's data, such as an anchor for the
+/// secret's `content`.
 fn drop_copies(object: &mut Node, secrets: &SecretData) {
     let Body::Map(entries) = &mut object.body else { return };
     entries.retain(|key, value| !(is_users_own(key) && secrets.is_below(value)));

@@ -14,7 +14,8 @@ const LOCAL_PATHS: &str = "include services.*.env_file services.*.label_file ser
     services.*.security_opt services.*.build secrets.*.file configs.*.file";
 /// The keys at which a Compose file names a local environment variable.
 const LOCAL_NAMES: &str = "secrets.*.environment configs.*.environment";
-/// The keys that are gone once the files are merged.
+/// The keys that determine which files and services are loaded. They are absent from the merged
+/// tree.
 const STRUCTURE: &str =
     "include services.*.env_file services.*.label_file services.*.extends services.*.profiles";
 
@@ -57,7 +58,8 @@ impl<'a> Supply<'a> {
 #[derive(Default)]
 pub(crate) struct VariableSources<'a> {
     pub(crate) supply: Option<Supply<'a>>,
-    /// `None` for a variable that only secrets use.
+    /// The variables that the cluster stores. The value is `None` for a variable that only secrets
+    /// use.
     pub(crate) stored: BTreeMap<&'a VariableKey, Option<&'a str>>,
     /// The stored variables that no admin has set.
     pub(crate) by_deployers: BTreeSet<&'a VariableKey>,
@@ -66,18 +68,18 @@ pub(crate) struct VariableSources<'a> {
     pub(crate) dir: PathBuf,
     /// The files that supplied values for `${NAME}`, as messages show them.
     pub(crate) variable_files: Vec<String>,
-    /// The env files of services that git does not have.
+    /// The services' env files that git does not track.
     pub(crate) local_files: BTreeSet<String>,
-    /// The stored variables that their env file lacks on this computer.
+    /// The stored variables that are missing from the local copy of their env file.
     pub(crate) lacking: BTreeSet<VariableKey>,
     /// The variables that were used to select files or profiles.
     pub(crate) structural: Vec<Rc<Variable>>,
-    /// A target's file has taken the place of `.env` in a service.
+    /// Whether a target's env file has replaced `.env` in some service.
     pub(crate) has_replaced_env: bool,
     /// The variables that a service previously got from `.env`, and lacks because a target's file
     /// has replaced `.env`.
     pub(crate) lost: BTreeSet<String>,
-    /// The stack has its name from a file that git does not have.
+    /// Whether the stack's name comes from a file that git does not track.
     pub(crate) has_local_name: bool,
 }
 
@@ -227,15 +229,16 @@ fn may_leave_project(text: &str) -> bool {
     text.contains("..") || text.split(['=', ':', ',']).any(|path| path.starts_with(['/', '~']))
 }
 
-/// `is_unsafe` gets the node's text and a stored value in it.
+/// Reports an error if the node uses a stored variable for which `is_unsafe` returns true.
+/// `is_unsafe` receives the node's text and the variable's value.
 pub(crate) fn refuse_stored(node: &mut Node, is_unsafe: fn(&str, &str) -> bool) {
     let Some(filled) = node.filled.clone() else { return };
     let mut stored = filled.shown.iter().filter(|variable| variable.origin == Origin::Cluster);
     if let Some(variable) = stored.find(|variable| is_unsafe(&filled.text, &variable.value)) {
         node.change(|node| {
             Err(node.error(format!(
-                "the stored variable {} can't choose what is read on this computer: set it in the \
-                 environment or in `.env`",
+                "the stored variable {} must not determine what is read from this computer: set it \
+                 in the environment or in `.env`",
                 variable.key.name
             )))
         });

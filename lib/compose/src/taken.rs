@@ -26,15 +26,17 @@ const SETTINGS: [&str; 2] = ["COMPOSE_FILE", "COMPOSE_PROFILES"];
 pub struct Taken {
     /// The data that is sent to the cluster.
     pub request: TakenVariables,
-    /// The names of the variables that differ from the cluster's, by their local files.
+    /// The names of the variables whose local values differ from the cluster's, grouped by local
+    /// file.
     pub differences: BTreeMap<String, BTreeSet<String>>,
-    /// The secrets whose data comes from files that git does not have.
+    /// The secrets whose data comes from files that git does not track.
     pub local_secrets: Vec<LocalSecret>,
     /// The names of the variables whose values only the cluster had.
     pub from_cluster: BTreeSet<String>,
     /// Whether this computer has a `.env`, or a file in its place.
     pub has_local_file: bool,
-    /// The values that went into secrets, by their names. A task may print one.
+    /// The variable values that were used in secrets, by variable name. A task may print such a
+    /// value.
     pub in_secrets: BTreeMap<String, String>,
     /// The variables that services previously got from `.env`, and that the target's file lacks.
     pub lost: BTreeSet<String>,
@@ -51,7 +53,7 @@ pub struct Blank {
     pub place: BlankPlace,
 }
 
-/// Where a [`Blank`] is.
+/// The location of a [`Blank`].
 #[derive(Debug, Clone)]
 pub enum BlankPlace {
     /// At these keys below the service with this name.
@@ -60,7 +62,7 @@ pub enum BlankPlace {
     Secret { name: String, fingerprint: String },
 }
 
-/// A secret whose data a fresh clone lacks.
+/// A secret whose data is not in git, and so is missing from a fresh clone.
 #[derive(Debug, Clone)]
 pub struct LocalSecret {
     pub name: String,
@@ -153,7 +155,8 @@ impl Scan<'_> {
 
     fn leaf(&mut self, node: &mut Node, path: &[String]) {
         let Some(filled) = node.filled.clone() else { return };
-        // Of the expanded short forms, only `NAME=VALUE` can be reassembled.
+        // If the node was expanded from a short syntax, the original text can be reassembled only
+        // for `NAME=VALUE`.
         let name = node.as_text().and_then(|text| filled.text.strip_suffix(text));
         let start = name.filter(|name| name.is_empty() || name.ends_with('=')).map(str::len);
         let start =
@@ -170,7 +173,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Records one text of the stored file, and returns its pieces from `start` on.
+    /// Records the variables that one string of the Compose file uses. Returns the string from byte
+    /// `start` on, split into literal text and the values of variables.
     fn text(
         &mut self,
         node: &Node,
@@ -223,23 +227,23 @@ impl Scan<'_> {
         match origin {
             Origin::Hidden => node.refuse(format!(
                 "only secrets use the variable {name}, so the cluster does not interpolate it \
-                 anywhere else: use the secret, for example with `x-secret-env`, or give the \
-                 value in `.env`"
+                 anywhere else: use the secret, for example with `x-secret-env`, or set the value \
+                 in `.env`"
             )),
             Origin::Unset if had_value() => node.refuse(format!(
                 "the variable {name} had a value and now has none: set it in the environment, or \
-                 store one with `shoal env set -p {stack} {name}=VALUE`, which may be empty"
+                 store a value (which may be empty) with `shoal env set -p {stack} {name}=VALUE`"
             )),
             Origin::Environment if value.is_empty() && had_value() => node.refuse(format!(
-                "the variable {name} had a value and is now empty in the environment: unset it, or \
-                 confirm that with `shoal env set -p {stack} {name}=`"
+                "the variable {name} had a value and is now empty in the environment: unset it, \
+                 or confirm the empty value with `shoal env set -p {stack} {name}=`"
             )),
             Origin::Local
                 if value.is_empty() && self.sources.stored.contains_key(key) && had_value() =>
             {
                 node.refuse(format!(
                     "the variable {name} had a value and is now empty in {}: use `--variables \
-                     stored`, or confirm that with `shoal env set -p {stack} {name}=`",
+                     stored`, or confirm the empty value with `shoal env set -p {stack} {name}=`",
                     self.file_of(key)
                 ));
             }
@@ -255,7 +259,8 @@ impl Scan<'_> {
             }
             let first = || (variable.clone(), usage);
             let known = self.uses.entry(variable.key.clone()).or_insert_with(first);
-            // A later line of a file may build on an earlier one of the same name.
+            // At equal usage the later definition wins, because a line of an env file may redefine
+            // a variable in terms of its earlier value.
             if usage >= known.1 && variable.origin != Origin::Unset {
                 *known = (variable.clone(), usage);
             }
@@ -280,7 +285,8 @@ impl Scan<'_> {
         pieces
     }
 
-    /// `NAME`, or `web_env_NAME` for a variable of `web.env`.
+    /// Returns the placeholder name for a variable: `NAME`, or `web_env_NAME` for a variable from
+    /// `web.env`.
     fn placeholder(&mut self, variable: &Rc<Variable>) -> String {
         let VariableKey { file, name } = &variable.key;
         let whole = if file.is_empty() { name.clone() } else { format!("{file}_{name}") };

@@ -17,9 +17,9 @@ pub struct Target {
     /// The target's cluster. This only selects among the clusters for which the user has a context.
     /// `None` means the current one.
     pub cluster: Option<String>,
-    /// `None`: the name of the project.
+    /// The stack's name. `None` means the name of the project.
     pub stack: Option<String>,
-    /// Takes the place of `.env`.
+    /// The env file that is read instead of `.env`.
     pub env_file: Option<PathBuf>,
     /// Whether this target is used when the user names none. A sole target is the default, unless
     /// it says otherwise.
@@ -61,12 +61,15 @@ pub(crate) fn read(section: Option<&Node>, project: &str) -> Vec<Target> {
         if target.is_default
             && let Some(other) = default.replace(name)
         {
-            node.refuse(format!("`{other}` is the default too: only one target can be"));
+            node.refuse(format!(
+                "`{other}` is the default too: only one target can be the default"
+            ));
         }
         if let Some(other) = all.iter().find(|other| other.overlaps(&target, project)) {
             let other = &other.name;
             node.refuse(format!(
-                "it would overwrite `{other}`: give each its own `stack` or `cluster`"
+                "this target would overwrite `{other}`: give each target its own `stack` or \
+                 `cluster`"
             ));
         }
         all.push(target);

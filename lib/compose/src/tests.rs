@@ -34,7 +34,8 @@ fn golden_results_of_compose_files() {
                 (("---", name), _) => file = Some(Path::new("/app").join(name)),
                 (("$", command), _) => (file, result) = (None, outcome(&disk, command)),
                 (_, Some(file)) => disk.entry(file.clone()).or_default().extend([line, "\n"]),
-                // The result of last time.
+                // Skip the expected result that is recorded in the golden file. It is generated
+                // again.
                 (_, None) => continue,
             }
             found.extend([line, "\n", &result]);
@@ -118,10 +119,10 @@ fn a_schedule_makes_a_job_that_is_not_repeated() {
 fn a_key_that_was_meant_for_shoal_gets_a_warning_and_one_of_the_user_does_not() {
     for (keys, top, expected) in [
         ("x-shedule: a", "", "did you mean `x-schedule`?"),
-        ("x-cron: a", "", "its times from `x-schedule`"),
+        ("x-cron: a", "", "schedule a job with `x-schedule`"),
         ("x-time-zone: a", "", "time_zone"),
         ("x-domains: [a]", "", "`x-routes`"),
-        ("x-shoal: {routes: a}", "", "no prefix"),
+        ("x-shoal: {routes: a}", "", "only the prefix"),
         ("x-backups: a", "", "write `x-backup` directly under a volume"),
         ("deploy: {x-route: [a]}", "", "write `x-routes` directly under a service"),
         ("environment: {x-schedule: a}", "", "write it directly under a service"),
@@ -155,11 +156,11 @@ fn only_a_service_without_a_word_on_its_restarts_may_be_a_job() {
 fn what_depends_on_a_fixed_address_or_on_a_sidecar_is_refused() {
     let fixed = "networks: {default: {ipv4_address: 10.2.0.2, ipv6_address: 'fd00::2'}}";
     for (keys, expected) in [
-        ("dns: 10.2.0.2", "write the name `a`"),
+        ("dns: 10.2.0.2", "use the name `a`"),
         ("environment: ['URL=http://10.2.0.2:80/']", "`10.2.0.2` would be unreachable"),
         ("command: 'ping fd00:0::2'", "`fd00::2` would be unreachable"),
         ("pid: 'service:b'", "can't join a namespace of `b`"),
-        ("post_start: [{command: id}]", "not supported: services run no hooks"),
+        ("post_start: [{command: id}]", "not supported: services have no hooks"),
         ("dns: 10.2.0.20", "service s_a"),
     ] {
         let keys = format!("{fixed}, {keys}");
@@ -318,7 +319,8 @@ fn compact(spec: &impl serde::Serialize) -> Value {
     fn drop_zeros(value: &mut Value) {
         value.as_array_mut().into_iter().flatten().for_each(drop_zeros);
         if let Some(fields) = value.as_object_mut() {
-            // An empty object is how a mode is chosen, and a parallelism of zero means "all".
+            // Keep these fields even if they are zero: an empty object selects a mode, and a
+            // parallelism of zero means "all".
             let says_something = |key: &str| matches!(key, "Mode" | "Parallelism" | "Init");
             fields.retain(|key, field| says_something(key) || !shoal_wire::go::is_zero(field));
             fields.iter_mut().filter(|it| it.0 != "Mode").for_each(|(_, field)| drop_zeros(field));

@@ -52,7 +52,8 @@ pub(crate) fn warn_of_differences(services: &[(&Node, Service)]) {
         let volume = mounts(spec).iter().find(|mount| is_local_volume(mount));
         if let Some(mount) = volume.filter(|_| is_silent && has_several_tasks(spec)) {
             node.warn(format!(
-                "its replicas get another volume `{}` on each node: {WAY_OVER} gives them one",
+                "its replicas get a separate volume `{}` on each node: to make them share one \
+                 volume, add {WAY_OVER}",
                 mount.source
             ));
         }
@@ -74,7 +75,8 @@ impl Stack {
                         .is_none_or(|it| !it.one_writer && !it.off.contains(&Protection::OneWriter))
             };
             let is_together = spec.shoal.together.unwrap_or_default() != Together::Off;
-            // With Swarm's defaults, the user's answer is not stored.
+            // Only volumes under Compose's defaults are listed, because with Swarm's defaults the
+            // user's answer is not stored.
             if self.dialect == Dialect::Compose && is_together && has_several_tasks(spec) {
                 let open = mounts(spec).iter().filter(is_open);
                 found.extend(open.map(|mount| (mount.source.clone(), name.clone())));
@@ -83,7 +85,7 @@ impl Stack {
         found
     }
 
-    /// Does what `x-one-writer: false` under the volume would do.
+    /// Allows several writers on the volume, as `x-one-writer: false` in its definition would.
     pub fn allow_writers(&mut self, volume: &str) {
         self.services.iter_mut().for_each(|service| allow_writers(&mut service.spec, volume));
     }
@@ -115,8 +117,9 @@ fn host_user<'a>(services: &[(&'a Node, Service)]) -> Option<&'a Node> {
 
 fn warn_of_host(service: &Node) {
     service.warn(
-        "through its host it sees only the tasks of its own node: `x-together: stack` under it and \
-         under the services that it has to see moves them to one node",
+        "through the Docker socket or the host network, this service sees only the tasks of its \
+         own node: to run them all on one node, set `x-together: stack` on this service and on \
+         the services that it must see",
     );
 }
 
@@ -176,7 +179,7 @@ fn is_project_files(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Image) && repository_of(&mount.source).is_some()
 }
 
-/// Whether it names the same volume for each task.
+/// Whether the mount refers to the same named volume in every task.
 fn is_one_volume(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Volume)
         && !mount.source.is_empty()

@@ -20,7 +20,7 @@ pub(crate) struct Interpolation<'a> {
     unset: Vec<String>,
     /// The variables that were already warned of, so that each is named only once.
     warned: BTreeSet<String>,
-    /// A variable without a default, or an env file, was missing.
+    /// Whether an env file, or a variable without a default, was missing.
     pub(crate) lacks_values: bool,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct EnvFile<'a> {
     pub(crate) scope: &'a str,
     pub(crate) text: &'a str,
     pub(crate) origin: Origin,
-    /// Its values are taken as they are written.
+    /// Whether the file's values are used literally.
     pub(crate) raw: bool,
 }
 
@@ -48,7 +48,8 @@ enum Problem {
     Value(String),
 }
 
-/// `$PWD/a` is another way to write `./a`, although it becomes an absolute path.
+/// Whether the path starts with `$PWD`. `$PWD/a` is treated like `./a`, although it expands to an
+/// absolute path.
 fn begins_in_working_directory(text: &str, variables: &Variables) -> bool {
     let first = text.split(['/', ':', '}', '-']).next();
     matches!(first, Some("$PWD" | "${PWD"))
@@ -154,8 +155,8 @@ impl<'a> Interpolation<'a> {
         }
     }
 
-    /// Adds the variables of an env file to `found`. Its values may use those of `outer`, and then
-    /// those found so far. Returns the names that the file has.
+    /// Adds the variables of an env file to `found`. Their values may refer to variables in `outer`
+    /// or, failing that, in `found`. Returns the names that the file defines.
     pub(crate) fn env_file(
         &mut self,
         &EnvFile { name, scope, text, origin, raw }: &EnvFile<'_>,
@@ -167,7 +168,8 @@ impl<'a> Interpolation<'a> {
         let mut names = BTreeSet::new();
         let mut lines = text.lines().zip(1..);
         while let Some((line, number)) = lines.next() {
-            // No message quotes the line: it may hold a password.
+            // Error messages give only the file and line number, because the line may contain a
+            // password.
             let placed = |problem: &dyn Display| format!("{name}:{number}: {problem}");
             let report = self.report.clone();
             let line = line.trim_start();
@@ -205,7 +207,7 @@ impl<'a> Interpolation<'a> {
                         // A syntax error is only a warning, and the value is used literally, as
                         // `docker stack` does with every value.
                         Err(Problem::Syntax(why)) => {
-                            let text = format!("the value is taken as it is written: {why}");
+                            let text = format!("the value is used literally: {why}");
                             report.warn(name, number, placed(&text));
                             Some(Filled::plain(value))
                         }
@@ -224,7 +226,7 @@ impl<'a> Interpolation<'a> {
     }
 }
 
-/// The name that `text` begins with.
+/// Returns the variable name at the start of `text`.
 fn name_of(text: &str) -> &str {
     let end = text.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(text.len());
     if text.starts_with(|first: char| first.is_ascii_digit()) { "" } else { &text[..end] }

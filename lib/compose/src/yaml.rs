@@ -175,7 +175,8 @@ pub(crate) fn write_in_order(node: &Node, indent: usize) -> String {
     out
 }
 
-/// The entries of a mapping by their lines. Those from the mapping's own file come first.
+/// Returns the entries of a mapping, sorted by line number. Entries from the mapping's own file
+/// come first.
 pub(crate) fn in_order(node: &Node) -> Vec<(&str, &Node)> {
     let mut entries = node.entries().unwrap_or_default();
     entries.sort_by_key(|(_, value)| (!Rc::ptr_eq(&value.source, &node.source), value.line));
@@ -188,7 +189,7 @@ struct Style {
     is_for_people: bool,
 }
 
-/// The first line continues the one that `out` ends with.
+/// Writes `node` in block style. Its first line continues the current last line of `out`.
 fn write_block(out: &mut String, node: &Node, indent: usize, style: Style) {
     let margin = " ".repeat(indent);
     if let Some(text) = node.as_text().filter(|text| style.is_for_people && fits_block(text)) {

@@ -1,4 +1,4 @@
-//! The receiver's side.
+//! The receiver's side: applies a delta to rebuild the stream.
 
 use crate::base::{BASE_BYTES_MAX, Base, Chunk, write_list};
 use crate::format::{
@@ -22,7 +22,7 @@ pub enum DeltaError {
     Io(#[from] io::Error),
 }
 
-/// What [`apply`] has written.
+/// A description of the output that [`apply`] has written.
 #[derive(Debug)]
 pub struct Applied {
     /// The length of the stream, which is at the start of the output.
@@ -31,7 +31,8 @@ pub struct Applied {
     pub is_base: bool,
 }
 
-/// Writes the stream that `delta` describes, which may have at most `bytes_max`. It blocks.
+/// Writes the stream that `delta` describes, which must not exceed `bytes_max` bytes. This function
+/// blocks.
 pub fn apply(
     base: &Base,
     delta: &mut dyn Read,
@@ -77,7 +78,7 @@ fn take<const BYTES: usize>(delta: &mut dyn Read) -> io::Result<[u8; BYTES]> {
     Ok(bytes)
 }
 
-/// The stream so far.
+/// The part of the stream that has been rebuilt so far.
 struct Stream<'a> {
     output: &'a mut dyn Write,
     bytes: u64,
@@ -89,7 +90,8 @@ struct Stream<'a> {
 impl Stream<'_> {
     fn add(&mut self, chunk: &[u8], fingerprint: Fingerprint) -> Result<(), DeltaError> {
         let offset = self.bytes;
-        // Only the last chunk may be short, which limits the length of the chunk list.
+        // Reject a chunk that follows a short one. Only the last chunk may be short, which limits
+        // the length of the chunk list.
         if self.chunks.last().is_some_and(|last| (last.length as usize) < CHUNK_BYTES_MIN) {
             return Err(DeltaError::Malformed);
         }

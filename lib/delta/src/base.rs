@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// A longer stream does not become a base.
+/// The maximum size of a base. A longer stream is not kept for the next delta.
 pub(crate) const BASE_BYTES_MAX: u64 = 2 << 30;
 const CHUNKS_MAX: usize = BASE_BYTES_MAX as usize / CHUNK_BYTES_MIN + 1;
 const NUMBER_BYTES: usize = size_of::<u32>();

@@ -1,4 +1,4 @@
-//! The sender's side.
+//! The sender's side: encodes a stream as a delta.
 
 use crate::format::{
     CHUNK_BYTES_AVERAGE, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, COPY, END, FINGERPRINT_BYTES,
@@ -17,7 +17,7 @@ pub struct Encoder {
     /// The chunks of the base, in their order.
     base: Vec<Fingerprint>,
     positions: HashMap<Fingerprint, u32>,
-    /// The bytes of the stream that are in no chunk yet.
+    /// The buffered bytes that have not been split into chunks yet.
     uncut: Vec<u8>,
     /// The pending run of base chunks, which has not been written as a step yet.
     run: Range<u32>,
@@ -25,8 +25,9 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// `fingerprints` is the receiver's [`Base::fingerprints`](crate::Base::fingerprints). With
-    /// none, the delta has the whole stream, and fits any base.
+    /// Creates an encoder. `fingerprints` is the receiver's
+    /// [`Base::fingerprints`](crate::Base::fingerprints). If it is empty, the delta contains the
+    /// whole stream, and applies to any base.
     pub fn new(fingerprints: &[u8]) -> Self {
         let base = fingerprints.as_chunks::<FINGERPRINT_BYTES>().0.to_vec();
         let positions = base.iter().copied().zip(0..u32::MAX).collect();
@@ -38,8 +39,8 @@ impl Encoder {
     /// none.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.uncut.extend_from_slice(bytes);
-        // With fewer bytes buffered, a chunk boundary would depend on how the input was split
-        // across calls.
+        // Cut only while a maximum-size chunk is buffered. Otherwise chunk boundaries would depend
+        // on how the input was split across calls.
         self.cut_while_there_are(CHUNK_BYTES_MAX);
         std::mem::take(&mut self.output)
     }

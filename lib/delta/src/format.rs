@@ -1,7 +1,7 @@
 //! The delta format: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps.
 //! Numbers are four bytes, little-endian.
 
-/// The number is the version of the format.
+/// The bytes that start a delta. The digit at the end is the format's version.
 pub(crate) const MAGIC: [u8; 8] = *b"shoal-d1";
 
 /// A step that copies chunks from the base. It is followed by the first chunk's position and the
@@ -12,7 +12,7 @@ pub(crate) const LITERAL: u8 = b'L';
 /// The last step. Without it, the delta is truncated.
 pub(crate) const END: u8 = b'E';
 
-/// Only the last chunk of a stream may be shorter.
+/// The minimum size of a chunk. Only the last chunk of a stream may be shorter.
 pub(crate) const CHUNK_BYTES_MIN: usize = 4 << 10;
 /// The average size of a chunk. At this size, the fingerprints take about a thousandth of the
 /// stream's bytes.

@@ -89,7 +89,7 @@ fn decode(base: &Base, mut delta: &[u8]) -> Result<Vec<u8>, DeltaError> {
     Ok(output)
 }
 
-/// The file of a base that has this stream.
+/// Returns a base file that contains this stream.
 fn keep(stream: &[u8]) -> NamedTempFile {
     let mut file = NamedTempFile::new().unwrap();
     let delta = encode(&Base::default(), stream, STREAM_BYTES);

@@ -5,7 +5,7 @@
 #[error("{0}")]
 pub struct InstructionError(pub String);
 
-/// A mistake and its place.
+/// A syntax error and its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dockerfile parse error on line {line}: {reason}")]
 pub struct SyntaxError {

@@ -50,7 +50,7 @@ impl Scope {
         self.variables.iter().map(|(name, value)| 2 * ENTRY_BYTES + name.len() + value.len()).sum()
     }
 
-    /// The variables that an argument uses, up to its first mistake.
+    /// Returns the names of the variables that an argument uses, up to its first syntax error.
     pub(crate) fn names_in(&self, text: &str) -> BTreeSet<String> {
         let mut reader = self.reader(text);
         if self.budget.spend(text.len()).is_ok() {

@@ -17,13 +17,13 @@ const FINDINGS_MAX: usize = 1000;
 const REPORT_LINES_MAX: usize = 40;
 /// The linter keeps only this many characters of a variable's value, because no rule needs more.
 const VALUE_CHARS_MAX: usize = 256;
-/// The rule that is off unless `# check=experimental=…` names it.
+/// The experimental rule, which is disabled unless `# check=experimental=…` lists it.
 const EXPERIMENTAL: &str = "InvalidDefinitionDescription";
 const SECRET_WORDS: &str =
     "apikey auth credential credentials key password pword passwd secret token";
 const HARMLESS_WORDS: &str = "public file version";
 
-/// A broken rule.
+/// A violation of a lint rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub rule: &'static str,
@@ -52,12 +52,12 @@ pub struct Surroundings {
 pub struct CheckOptions {
     skipped: BTreeSet<String>,
     experimental: BTreeSet<String>,
-    /// A finding fails the build.
+    /// Whether a finding fails the build.
     pub is_fatal: bool,
 }
 
 impl Finding {
-    /// Docker's page about the rule.
+    /// Returns the URL of Docker's documentation for the rule.
     pub fn url(&self) -> String {
         let mut url = "https://docs.docker.com/go/dockerfile/rule/".to_owned();
         for (at, c) in self.rule.replace("JSON", "Json").char_indices() {
@@ -93,8 +93,8 @@ impl std::fmt::Display for Finding {
 }
 
 impl CheckOptions {
-    /// The options of a file. The build argument `BUILDKIT_DOCKERFILE_CHECK` replaces its
-    /// directive.
+    /// Returns the check options of a file. The build argument `BUILDKIT_DOCKERFILE_CHECK`
+    /// overrides the file's `# check=` directive.
     pub fn of(file: &Dockerfile, args: &Variables) -> Result<Self> {
         let text = args.get("BUILDKIT_DOCKERFILE_CHECK").or(file.check.as_ref());
         Self::parse(text.map_or("", String::as_str))
@@ -169,7 +169,7 @@ struct Linter<'a> {
     around: &'a Surroundings,
     options: CheckOptions,
     is_lower_case: bool,
-    /// The global arguments without the client's values.
+    /// The global build arguments with their default values, ignoring the client's `--build-arg`.
     defaults: Scope,
     /// The global arguments. This is `None` before the first FROM, while `stage` collects them.
     globals: Option<Scope>,
@@ -216,7 +216,7 @@ impl<'a> Linter<'a> {
         }
     }
 
-    /// The rules about how an instruction is written.
+    /// Checks the rules about how an instruction is written.
     fn form(&mut self, at: &Instruction) {
         let (word, rest) = first_word(&at.text);
         let (wanted, case) = if self.is_lower_case {
@@ -525,7 +525,7 @@ fn undefined(scope: &Scope, word: &str) -> Vec<(String, Option<String>)> {
     hinted.collect()
 }
 
-/// Whether they differ only in case, or in two neighbouring letters.
+/// Whether the two names are equal, ignoring case and up to two adjacent letters.
 fn is_alike(one: &[u8], other: &[u8]) -> bool {
     let same = |pair: &(&u8, &u8)| pair.0.eq_ignore_ascii_case(pair.1);
     let start = one.iter().zip(other).take_while(same).count();

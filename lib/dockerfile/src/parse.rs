@@ -308,7 +308,8 @@ impl Instruction {
         Ok(())
     }
 
-    /// The keyword, or that of the trigger of an ONBUILD.
+    /// Returns the instruction's keyword. For ONBUILD, returns the keyword of the instruction that
+    /// it triggers.
     fn subject(&self) -> Result<Keyword> {
         match (self.keyword, self.args.first()) {
             (Keyword::Onbuild, Some(trigger)) => Keyword::parse(first_word(trigger).0),
@@ -377,7 +378,7 @@ fn json_list(text: &str) -> Result<Option<Vec<String>>> {
     }
 }
 
-/// `A=1 B="two words"`, or the old form `A the rest`.
+/// Parses the arguments of ENV or LABEL: `A=1 B="two words"`, or the legacy form `A the rest`.
 fn pairs(keyword: Keyword, text: &str, escape: char) -> Result<Vec<&str>> {
     let words = words(text, escape);
     if !words.first().is_some_and(|word| word.contains('=')) {

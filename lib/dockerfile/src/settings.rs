@@ -31,7 +31,8 @@ impl Settings {
         Self { fields: config.as_object().cloned().unwrap_or_default(), has_own_command: false }
     }
 
-    /// Applies the values of `--change`, which share one [`Budget`]. That can take a second.
+    /// Applies the values of `--change`. They share one [`Budget`], so this can take about a
+    /// second.
     pub fn change(&mut self, changes: &[String]) -> Result<()> {
         let budget = Budget::default();
         for change in changes.iter().filter(|change| !change.trim().is_empty()) {
@@ -126,12 +127,12 @@ impl Settings {
         Ok(())
     }
 
-    /// A field that holds a text; empty if it is missing.
+    /// Returns a string field, or the empty string if it is missing.
     pub fn text(&self, key: &str) -> &str {
         self.fields.get(key).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// A field that holds a list of texts.
+    /// Returns a field that is a list of strings.
     pub fn list(&self, key: &str) -> Vec<String> {
         let items = self.fields.get(key).and_then(Value::as_array).into_iter().flatten();
         items.filter_map(Value::as_str).map(str::to_owned).collect()
@@ -144,7 +145,7 @@ impl Settings {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// `path` as seen from the working directory.
+    /// Resolves `path` against the image's working directory.
     pub fn absolute(&self, path: &str) -> String {
         normal(&Path::new(self.text("WorkingDir")).join(path)).to_string_lossy().into_owned()
     }
@@ -173,7 +174,7 @@ impl Settings {
         self.fields.insert(key.to_owned(), value);
     }
 
-    /// Adds to a field that holds an object.
+    /// Inserts an entry into the object in the field `key`.
     pub fn insert(&mut self, key: &str, name: &str, value: Value) {
         match self.fields.get_mut(key) {
             Some(Value::Object(object)) => drop(object.insert(name.to_owned(), value)),
@@ -181,7 +182,7 @@ impl Settings {
         }
     }
 
-    /// Sets a variable, in its old place if it has one.
+    /// Sets an environment variable. An existing variable keeps its position in the list.
     pub fn set_variable(&mut self, name: &str, value: &str) {
         let entry = Value::from(format!("{name}={value}"));
         let Some(Value::Array(list)) = self.fields.get_mut("Env") else {
@@ -198,7 +199,7 @@ impl Settings {
     }
 
     fn expose(&mut self, text: &str, left: &mut usize) -> Result<()> {
-        // Old Dockerfiles name a host port too. It never had an effect.
+        // Ignore a host port before the colon. Old Dockerfiles specify one, but it has no effect.
         let own = text.rsplit(':').next().unwrap_or(text).to_ascii_lowercase();
         let (ports, protocol) = own.split_once('/').unwrap_or((&own, ""));
         let protocol = if protocol.is_empty() { "tcp" } else { protocol };

@@ -1,4 +1,4 @@
-//! What JSON costs when it is charged to a build's budget.
+//! Estimates the size of JSON values, for charging them to a build's budget.
 
 use serde_json::Value;
 use shoal_tree::budget::ENTRY_BYTES;

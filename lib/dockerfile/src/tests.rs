@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use shoal_tree::budget::{Budget, BudgetError};
 use std::fs;
 
-/// The notation of BuildKit's parser tests.
+/// Formats an instruction in the notation of BuildKit's parser tests.
 fn dump(instruction: &Instruction) -> String {
     let quote = |text: &str| json!(text).to_string().replace("\\u0000", "\\x00");
     let mut words = vec![instruction.keyword.to_string().to_lowercase()];
@@ -109,7 +109,7 @@ fn scope_with(value: String, budget: Budget) -> Scope {
 
 #[test]
 fn patterns_in_substitutions_take_linear_time() {
-    // The square of this length is far beyond the budget.
+    // With a value this long, a quadratic algorithm would far exceed the budget.
     let scope = scope_with("a".repeat(100_000), Budget::default());
     for text in ["${V%%*b}", "${V%a*b}", "${V##*b}", "${V//*b/c}", "${V//a*b/c}", "${V//b/c}"] {
         assert_eq!(scope.word(text).unwrap().len(), 100_000, "{text}");

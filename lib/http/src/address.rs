@@ -4,16 +4,15 @@ use crate::error::RequestError;
 use hyper::Uri;
 use url::{Host, Position, Url};
 
-const INVALID: RequestError =
-    RequestError::Invalid("it named a URL that is not a valid HTTP or HTTPS URL");
+const INVALID: RequestError = RequestError::Invalid("it specified an invalid HTTP or HTTPS URL");
 
 /// Reads an absolute URL. Schemes other than `http` and `https` are refused.
 pub fn parse_url(text: &str) -> Result<Url, RequestError> {
     Url::parse(text).ok().filter(is_http).ok_or(INVALID)
 }
 
-/// The URL that `reference` means in a response to `base`. Schemes other than `http` and `https`
-/// are refused.
+/// Resolves `reference` against `base`, the URL of the response that contained it. Schemes other
+/// than `http` and `https` are refused.
 pub fn resolve(base: &Url, reference: &str) -> Result<Url, RequestError> {
     base.join(reference).ok().filter(is_http).ok_or(INVALID)
 }

@@ -16,7 +16,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// The directory need not exist. An error comes with the file that caused it.
+    /// Reads the certificates in `dir`, which need not exist. An error is returned with the path of
+    /// the file that caused it.
     pub fn read(dir: &Path) -> Result<Self, (PathBuf, io::Error)> {
         let listed =
             std::fs::read_dir(dir).and_then(|all| all.map(|one| Ok(one?.path())).collect());

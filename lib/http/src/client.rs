@@ -25,7 +25,7 @@ use url::Url;
 /// Longest wait for the headers of a response, and for each piece of a body in either direction.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIRECTS_MAX: usize = 10;
-/// Largest body of an error.
+/// The size limit for the body of an error response.
 const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of characters from a server's message that an error includes.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -72,8 +72,8 @@ impl Client {
         Self { pool: legacy::Client::builder(TokioExecutor::new()).build(connector), proxies }
     }
 
-    /// The response after all redirects, and the URL that gave it. Only the first server gets
-    /// `authorization`.
+    /// Sends a request and follows redirects. Returns the final response and its URL.
+    /// `authorization` is sent only to the first server.
     pub async fn follow(
         &self,
         first: &Url,
@@ -111,7 +111,8 @@ impl Client {
         if !method.is_safe() {
             request = request.header(header::CONTENT_LENGTH, payload.len());
         }
-        // With HTTPS the proxy gets its credentials when the tunnel is opened.
+        // Add the proxy's credentials only for plain HTTP. With HTTPS, they are sent when the
+        // tunnel is opened.
         let proxy = self.proxies.intercept(&target).filter(|_| url.scheme() != "https");
         if let Some(auth) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
             request = request.header(header::PROXY_AUTHORIZATION, auth);
@@ -142,7 +143,7 @@ pub async fn next_chunk(body: &mut Incoming) -> io::Result<Option<Bytes>> {
     Ok(frame.and_then(|frame| frame.into_data().ok()))
 }
 
-/// The whole body, unless it has more than `bytes_max` bytes.
+/// Reads the whole body. Fails if it has more than `bytes_max` bytes.
 pub async fn read_body(
     mut response: Response<Incoming>,
     bytes_max: u64,
@@ -157,7 +158,8 @@ pub async fn read_body(
     Ok(bytes.into())
 }
 
-/// Turns a failure into an error. `describe` makes its message from the status and the body.
+/// Turns an unsuccessful response into an error. `describe` builds the error message from the
+/// status and the body.
 pub async fn successful(
     response: Response<Incoming>,
     describe: fn(StatusCode, &[u8]) -> String,

@@ -150,8 +150,8 @@ pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     found.into_iter()
 }
 
-/// The CA certificates that macOS keeps in a file, and those in `SSL_CERT_FILE`. A program that
-/// reads the keychain can only be linked with Apple's SDK.
+/// Returns the CA certificates that macOS keeps in a file, and those in `SSL_CERT_FILE`. The
+/// keychain is not read, because that would require linking with Apple's SDK.
 #[cfg(not(target_os = "linux"))]
 pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     use rustls::pki_types::pem::PemObject as _;
@@ -167,7 +167,7 @@ impl<T: Read + Write + Send> Io for T {}
 /// A connection, with or without TLS.
 pub(crate) struct Stream {
     io: Pin<Box<dyn Io>>,
-    /// Requests go to a proxy, and so carry the whole URL.
+    /// Whether requests on this connection go to a proxy, and so must contain the absolute URL.
     to_proxy: bool,
 }
 

@@ -1,5 +1,5 @@
-//! One request on a connection that the caller has made, such as a unix socket or TLS with a
-//! client's certificate.
+//! Sends a single HTTP request on a connection that the caller has opened, such as a unix socket or
+//! TLS with a client certificate.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};

@@ -20,7 +20,7 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 /// Called with the position in a file up to which it has been sent.
 pub type OnSent = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// What a request sends.
+/// The body of a request.
 pub enum Payload {
     Bytes(Bytes),
     File { file: Arc<File>, range: Range<u64>, on_sent: OnSent },

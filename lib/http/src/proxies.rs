@@ -3,7 +3,7 @@
 use crate::address::mask_credentials;
 use hyper_util::client::proxy::matcher::Matcher;
 
-/// Values that take the place of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, unless they are empty.
+/// Overrides for `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. An empty value overrides nothing.
 #[derive(Clone, Default)]
 pub struct Proxies {
     pub http: String,
@@ -17,7 +17,7 @@ impl Proxies {
         [("HTTP_PROXY", &self.http), ("HTTPS_PROXY", &self.https), ("NO_PROXY", &self.except)]
     }
 
-    /// The three values in force, without credentials.
+    /// Returns the three effective proxy settings, with credentials masked.
     pub fn shown(&self) -> [String; 3] {
         self.effective().map(|url| mask_credentials(&url))
     }

@@ -27,8 +27,8 @@ const METADATA: [IpAddr; 7] = [
 pub enum Reach {
     #[default]
     Anywhere,
-    /// The server with this name, and the others that it refers to, unless they are on loopback or
-    /// serve a cloud's metadata.
+    /// The server with this name, and any server that it refers the client to, except for loopback
+    /// and cloud metadata addresses.
     From(String),
     /// Any server that is not on loopback, and does not serve a cloud's metadata. This is for a
     /// build without the host's network.
@@ -40,7 +40,8 @@ pub enum Reach {
 #[derive(Debug, thiserror::Error)]
 enum OutOfReach {
     #[error(
-        "`{0}` has no public address, and this request may reach neither this machine nor a private network"
+        "`{0}` has no public address, and this request is not allowed to reach this machine or a \
+         private network"
     )]
     NotPublic(String),
     #[error(
@@ -77,8 +78,8 @@ impl Reach {
         }
     }
 
-    /// A proxy does its own name resolution. This refuses the names that are known here to resolve
-    /// to forbidden addresses.
+    /// Checks a host that will be reached through a proxy. The proxy resolves the name itself, so
+    /// this can only refuse names that resolve locally to a forbidden address.
     pub(crate) async fn check_proxied(&self, host: &str) -> io::Result<()> {
         if *self != Self::Public {
             return self.check_literal(host);
@@ -144,7 +145,8 @@ fn is_public(address: IpAddr) -> bool {
         }
 }
 
-/// Whether this machine has the address. Connecting a UDP socket only asks the kernel for a route.
+/// Whether the address belongs to this machine. The check connects a UDP socket, which only looks
+/// up a route and sends nothing.
 fn is_own(address: IpAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -179,8 +181,8 @@ mod tests {
         assert!(is_own(Ipv4Addr::LOCALHOST.into()));
     }
 
-    /// Asks `localhost`, which redirects to 127.0.0.1. Returns the error, and how many requests
-    /// have arrived.
+    /// Sends a request to `localhost`, which redirects to 127.0.0.1. Returns the client's error,
+    /// and the number of requests that the server received.
     async fn redirected(reach: Reach) -> (Option<String>, usize) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -14,7 +14,8 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Must be called before jsonwebtoken verifies anything, which would panic otherwise.
+/// Installs the crypto provider. Must be called before jsonwebtoken verifies anything, or it
+/// panics.
 pub(crate) fn install() {
     // Only the first call has an effect.
     RING.install_default().ok();

@@ -35,7 +35,7 @@ struct Document {
 pub(crate) async fn discover(web: &Web, issuer: &str) -> Result<Published, ProviderError> {
     let url = https(&format!("{}{DOCUMENT_PATH}", issuer.trim_end_matches('/')))?;
     let document: Document = serde_json::from_slice(&web.get(&url).await?)
-        .map_err(|_| ProviderError::Unreadable("a discovery document of OpenID Connect"))?;
+        .map_err(|_| ProviderError::Unreadable("an OpenID Connect discovery document"))?;
     if document.issuer != issuer {
         return Err(ProviderError::OtherIssuer(quote(&document.issuer)));
     }

@@ -1,5 +1,5 @@
-//! Why a token is refused, a provider can't be used, or a login fails. Text from outside is made
-//! printable before it gets here.
+//! The errors for a rejected token, an unusable provider and a failed login. Untrusted text must be
+//! made printable before it is put into them.
 
 use shoal_http::RequestError;
 use shoal_model::primitives::error::ReportedError;
@@ -20,7 +20,7 @@ pub enum TokenError {
     UnknownKey,
     #[error("the signature of the token is wrong")]
     Signature,
-    #[error("the token lacks the claim `{0}`, or has it in a wrong form")]
+    #[error("the token's claim `{0}` is missing or malformed")]
     Claim(&'static str),
     #[error("the token is from another issuer")]
     Issuer,
@@ -47,19 +47,19 @@ pub enum ProviderError {
         #[source]
         err: RequestError,
     },
-    #[error("`{0}` did not answer in time")]
+    #[error("`{0}` did not respond in time")]
     Silent(String),
-    #[error("`{url}` answered with the status {status}")]
+    #[error("`{url}` responded with the status {status}")]
     Status { url: String, status: u16 },
-    #[error("its answer is not {0}")]
+    #[error("the provider's response is not {0}")]
     Unreadable(&'static str),
-    #[error("its issuer is `{0}`: give exactly that as its issuer")]
+    #[error("the provider reports its issuer as `{0}`: set exactly that value as the issuer")]
     OtherIssuer(String),
-    #[error("it publishes no key for signatures with RSA, ECDSA or Ed25519")]
+    #[error("the provider publishes no RSA, ECDSA or Ed25519 signing key")]
     NoKeys,
-    #[error("its discovery document has no `{0}` with https://")]
+    #[error("the provider's discovery document has no `{0}` with https://")]
     Lacks(&'static str),
-    #[error("too many logins are under way: try again in a moment")]
+    #[error("too many logins are in progress: try again in a moment")]
     Busy,
     /// The last attempt to read the provider's keys failed, and it is too early to retry.
     #[error(transparent)]
@@ -77,6 +77,6 @@ pub enum LoginError {
     Refused(String),
     #[error("this login was not started here, or not with this provider: start the login again")]
     OtherFlow,
-    #[error("the provider is not for this kind of login")]
+    #[error("the provider is not configured for this kind of login")]
     OtherPurpose,
 }

@@ -22,7 +22,7 @@ use shoal_model::access::oidc::{OauthClient, Purpose, VerifiedToken};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A provider can't make a client wait for longer than this.
+/// The maximum time that a client waits for a device login, whatever the provider specifies.
 const DEVICE_LOGIN_MAX: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ pub struct DeviceLogin {
     pub expires_in: Duration,
 }
 
-/// What a provider says about a [`DeviceLogin`].
+/// The provider's response when a [`DeviceLogin`] is polled.
 pub enum DeviceAnswer {
     /// Poll again, and increase the polling interval by this much.
     Pending {
@@ -106,7 +106,8 @@ impl Issuer {
     ) -> Result<VerifiedToken, LoginError> {
         let _turn = self.turn()?;
         let published = self.published().await?;
-        // A code must only be sent to the provider that issued it.
+        // Check that the redirect came from this provider, because an authorization code must only
+        // be sent to the provider that issued it.
         let is_from_here = (returned.issuer)
             .map_or(!published.names_itself, |issuer| issuer == self.provider.spec.issuer);
         if returned.state != flow.state() || !is_from_here {
@@ -121,7 +122,7 @@ impl Issuer {
         self.person(answer.map_err(failure)?, Some(&flow.nonce())).await
     }
 
-    /// Requests the code that the user must confirm from the provider.
+    /// Starts a device login: requests a code from the provider, which the user must then confirm.
     ///
     /// # Errors
     /// The provider can't be reached, has no device flow, or refuses the cluster's client.
@@ -152,7 +153,7 @@ impl Issuer {
         })
     }
 
-    /// Asks the provider once whether the person has confirmed.
+    /// Polls the provider once, to check whether the user has confirmed the login.
     ///
     /// # Errors
     /// The person has declined, or the code has expired.
@@ -199,7 +200,7 @@ impl Issuer {
         nonce: Option<&str>,
     ) -> Result<VerifiedToken, LoginError> {
         let token = tokens.extra_fields().id_token.as_deref();
-        let token = token.ok_or(ProviderError::Unreadable("one with an ID token"))?;
+        let token = token.ok_or(ProviderError::Unreadable("a response with an ID token"))?;
         self.verify(token, Recipient::Client { id: &self.registration()?.id, nonce }).await
     }
 
@@ -238,7 +239,8 @@ fn token_url(published: &Published) -> Result<TokenUrl, ProviderError> {
     endpoint(published.token.as_ref(), "token_endpoint").map(TokenUrl::from_url)
 }
 
-/// An answer that can't be read is left out of the message, because it may hold tokens.
+/// Converts the error of a token request. An unparsable response is left out of the message,
+/// because it may contain tokens.
 fn failure<T: ErrorResponse + 'static>(err: RequestTokenError<ProviderError, T>) -> LoginError {
     match err {
         RequestTokenError::ServerResponse(refusal) => {
@@ -246,7 +248,7 @@ fn failure<T: ErrorResponse + 'static>(err: RequestTokenError<ProviderError, T>)
         }
         RequestTokenError::Request(err) => err.into(),
         RequestTokenError::Parse(..) | RequestTokenError::Other(_) => {
-            ProviderError::Unreadable("one of OAuth").into()
+            ProviderError::Unreadable("an OAuth response").into()
         }
     }
 }

@@ -26,7 +26,7 @@ const STEPS_PER_SECOND_MAX: u32 = 20;
 /// unauthenticated client's connection open.
 const WAITING_MAX: usize = 16;
 
-/// The providers that this manager has had logins for.
+/// This manager's cache of the providers that have been used for logins.
 #[derive(Default)]
 pub struct Issuers(Mutex<Vec<Arc<Issuer>>>);
 
@@ -80,7 +80,7 @@ impl Issuer {
         &self.provider.spec.name
     }
 
-    /// Checks the token that a CI job has brought.
+    /// Verifies the token that a CI job has presented.
     ///
     /// # Errors
     /// Fails if the token is not valid for this `audience`, or if the provider's keys can't be
@@ -112,7 +112,8 @@ impl Issuer {
         if first != Err(TokenError::UnknownKey) {
             return Ok(first?);
         }
-        // The provider may have a new key.
+        // The signing key is unknown. Fetch the keys again, because the provider may have added
+        // one.
         Ok(check(self.read().await?)?)
     }
 
@@ -177,7 +178,7 @@ pub struct Abilities {
     pub has_device_flow: bool,
 }
 
-/// Reads what a provider publishes, before it is added.
+/// Fetches a provider's published configuration, to check the provider before it is added.
 ///
 /// # Errors
 /// Fails if no login through this provider could work.

@@ -4,7 +4,7 @@ use crate::error::ProviderError;
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 
-/// Keys after this many are left out.
+/// The maximum number of keys per provider. Further keys are ignored.
 const KEYS_MAX: usize = 64;
 
 /// The keys with which a provider signs.

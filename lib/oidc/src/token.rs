@@ -43,8 +43,8 @@ pub enum Recipient<'a> {
     Client { id: &'a str, nonce: Option<&'a str> },
 }
 
-/// The issuer that a token claims to have. It serves only to choose among the providers that an
-/// admin has added.
+/// Returns the unverified issuer claim of a token. It is used only to choose among the providers
+/// that an admin has added.
 ///
 /// # Errors
 /// Fails if the text is not a token, or names no issuer.
@@ -293,7 +293,8 @@ mod tests {
             self.sign(&json!({"alg": "ES256", "kid": "k"}), changes)
         }
 
-        /// A change to null removes the claim.
+        /// Signs a token with the default claims, modified by `changes`. A null in `changes`
+        /// removes that claim.
         fn sign(&self, header: &Value, changes: Value) -> String {
             let usual =
                 json!({"iss": ISSUER, "sub": "job", "aud": "ours", "iat": NOW, "exp": NOW + 300});

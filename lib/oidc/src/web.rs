@@ -26,7 +26,7 @@ impl Web {
         Self(Client::new(Trust::Authorities(authorities), None, proxies.as_ref()))
     }
 
-    /// The body of a successful answer.
+    /// Sends a GET request, and returns the body of a successful response.
     pub(crate) async fn get(&self, url: &Url) -> Result<Vec<u8>, ProviderError> {
         let request =
             Request { method: &Method::GET, headers: &[(ACCEPT, JSON)], payload: &Payload::EMPTY };

@@ -16,18 +16,19 @@ pub fn start() {
     ORIGIN.get_or_init(Instant::now);
 }
 
-/// The next beat of this period. It is later than now, by `period` at most.
+/// Returns the next aligned wake-up time for this period. It is in the future, by at most `period`.
 pub fn next(period: Duration) -> Instant {
     let now = Instant::now();
     now + ORIGIN.get().map_or(period, |origin| rest_of(period, now.duration_since(*origin)))
 }
 
-/// Waits for the [`next`] beat. Unlike a sleep, it may end almost at once.
+/// Waits until the [`next`] aligned wake-up time. Unlike a plain sleep, it may end almost
+/// immediately.
 pub fn pause(period: Duration) -> Sleep {
     sleep_until(next(period))
 }
 
-/// What is left of the current period after the time `elapsed`.
+/// Returns the time from `elapsed` until the next multiple of `period`.
 fn rest_of(period: Duration, elapsed: Duration) -> Duration {
     let used = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     period.saturating_sub(Duration::from_nanos(u64::try_from(used).unwrap_or(0)))

@@ -99,7 +99,8 @@ pub async fn poll_blocking<T: Send + 'static>(
             Ok((Poll::Ready(output), _)) => return output,
             Ok((Poll::Pending, future)) => future,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down, and is about to drop this task too.
+            // The blocking task was cancelled, so the runtime is shutting down. Wait until it drops
+            // this task too.
             Err(Err(_)) => return std::future::pending().await,
         };
         woken.0.notified().await;
@@ -136,7 +137,7 @@ impl<T> JoinHandle<T> {
         self.task.abort();
     }
 
-    /// Can abort the task without waiting for it.
+    /// Returns a handle that can abort the task without awaiting it.
     pub fn abort_handle(&self) -> AbortHandle {
         self.task.abort_handle()
     }
@@ -225,7 +226,8 @@ mod tests {
     async fn a_result_keeps_its_type() {
         assert_eq!(spawn(async { "text".to_owned() }).await.unwrap(), "text");
         assert_eq!(spawn_blocking(|| Some(7_u8)).await.unwrap(), Some(7));
-        // A result that is itself erased is not mistaken for the box around it.
+        // A task that itself returns a type-erased box gets that box back, not the wrapper around
+        // it.
         let nested = spawn_blocking(|| -> Output { Box::new(7_u8) }).await.unwrap();
         assert_eq!(nested.downcast_ref(), Some(&7_u8));
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The same number of permits for every key. A key is forgotten once nobody holds or awaits one.
+/// A semaphore for each key, all with the same number of permits. A key's semaphore is removed once
+/// nobody holds or awaits a permit.
 #[derive(Debug)]
 pub struct Semaphores<K> {
     permits: usize,
@@ -18,7 +19,7 @@ pub struct Permit {
 }
 
 impl<K: Ord> Semaphores<K> {
-    /// Each key has this many permits.
+    /// Creates the semaphores, with this many permits for each key.
     pub const fn new(permits: usize) -> Self {
         Self { permits, used: Mutex::new(BTreeMap::new()) }
     }
@@ -29,7 +30,7 @@ impl<K: Ord> Semaphores<K> {
         Permit { _held: self.of(key).acquire_owned().await.ok() }
     }
 
-    /// A permit, if there is one without waiting.
+    /// Returns a permit if one is available immediately.
     pub fn try_take(&self, key: K) -> Option<Permit> {
         Some(Permit { _held: Some(self.of(key).try_acquire_owned().ok()?) })
     }

@@ -4,7 +4,7 @@
 use saphyr_parser::{Event, Parser};
 use toml::de::{DeTable, DeValue};
 
-/// The most bytes of a file.
+/// The maximum size of a file, in bytes.
 const FILE_BYTES_MAX: usize = 256 << 10;
 /// Size limit for the key path of one value. The path is repeated for every value.
 const PATH_BYTES_MAX: usize = 512;
@@ -19,17 +19,17 @@ pub enum FileError {
     TooLarge,
     #[error("it is not UTF-8 text")]
     NotText,
-    #[error("it is a template: write the values in place of `{{{{ … }}}}`")]
+    #[error("it is a template: replace each `{{{{ … }}}}` with its value")]
     Template,
     #[error("its keys are too long or too deep")]
     TooDeep,
-    #[error("it is not TOML, and is invalid as YAML from line {line} on")]
+    #[error("it is neither valid TOML nor valid YAML (YAML error at line {line})")]
     Syntax { line: usize },
     #[error("line {line}: {why}")]
     Unsupported { line: usize, why: &'static str },
     #[error(
-        "it has other keys than `http`, `tcp`, `udp` and `tls`: give the file of \
-         Traefik's file provider, and not its static configuration"
+        "it has keys other than `http`, `tcp`, `udp` and `tls`: use the file of Traefik's file \
+         provider, not Traefik's static configuration"
     )]
     StaticConfiguration,
     #[error("`{key}`: it is given twice")]
@@ -91,7 +91,8 @@ fn toml(value: &DeValue<'_>, path: &mut Vec<String>, flat: &mut Flat) -> Result<
 /// A list or a mapping of YAML that has not ended yet.
 enum Open {
     List,
-    /// `has_key`: the next node is a value, and its key is the last name of the path.
+    /// A mapping. If `has_key` is set, its current key is the last name in the path, and the next
+    /// node is that key's value.
     Mapping {
         has_key: bool,
         is_empty: bool,
@@ -105,11 +106,11 @@ fn yaml(text: &str, flat: &mut Flat) -> Result<(), FileError> {
         let (event, span) = event.map_err(|err| FileError::Syntax { line: err.marker().line() })?;
         let refused = |why| Err(FileError::Unsupported { line: span.start.line(), why });
         let ends_value = match (event, open.last_mut()) {
-            (Event::Alias(_), _) => return refused("write the value in place of the alias"),
+            (Event::Alias(_), _) => return refused("replace the YAML alias with its value"),
             (Event::Scalar(name, ..), Some(Open::Mapping { has_key: false, .. }))
                 if name == "<<" =>
             {
-                return refused("write the keys in place of `<<`");
+                return refused("replace `<<` with the keys that it merges");
             }
             (
                 Event::Scalar(name, ..),
@@ -124,7 +125,7 @@ fn yaml(text: &str, flat: &mut Flat) -> Result<(), FileError> {
             | (
                 Event::SequenceStart(..) | Event::MappingStart(..),
                 Some(Open::Mapping { has_key: false, .. }),
-            ) => return refused("expected a key of YAML such as `http:`, or else valid TOML"),
+            ) => return refused("expected a YAML key such as `http:`, or valid TOML"),
             (Event::Scalar(value, ..), _) => {
                 add(flat, &path, if value == "~" { "" } else { &value });
                 true

@@ -23,8 +23,8 @@ pub(crate) struct Site<'s, 'a> {
     /// The routes that service specs define directly, not through labels, for the host and its
     /// wildcard.
     pub(crate) own_routes: Vec<OwnRoute<'a>>,
-    /// The routes may be sent to proxies of version 0.1.0, which support neither ranks nor narrow
-    /// keys.
+    /// Whether the routes may be sent to proxies of version 0.1.0, which support neither ranks nor
+    /// narrow keys.
     pub(crate) is_for_old_proxies: bool,
 }
 
@@ -35,7 +35,7 @@ struct Entry<'a> {
     /// This entry is in the plain HTTP list but its claim is for HTTPS, so its requests are
     /// redirected.
     is_redirect: bool,
-    /// A route of a service's spec has the same host and path, and so replaces the claim.
+    /// Whether a route in a service's spec has the same host and path, and so replaces the claim.
     is_replaced: bool,
 }
 
@@ -128,8 +128,8 @@ impl<'a> Site<'_, 'a> {
         }
     }
 
-    /// Closes open claims that are tied, so that Traefik would pick one at random, if the choice
-    /// matters.
+    /// Closes open claims that have the same priority, if it matters which one wins. Traefik would
+    /// pick one of them at random.
     fn close_ties(&self, entries: &mut [Entry<'a>], out: &mut Translation) {
         let mut closed = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
@@ -153,7 +153,10 @@ impl<'a> Site<'_, 'a> {
                 if is_rival || have_other_guards(opening, theirs) {
                     closed.push((
                         at,
-                        format!("{} has the same priority: give one a `priority`", name(other)),
+                        format!(
+                            "{} has the same priority: set `priority` on one of the routers",
+                            name(other)
+                        ),
                     ));
                 }
             }
@@ -287,7 +290,10 @@ impl<'a> Site<'_, 'a> {
             holder: own.service_name.to_owned(),
             over: Contested::OwnRoute(own.spec.key.clone()),
         });
-        Some(Refusal::conflict(format!("it is a route of service `{}`", own.service_name)))
+        Some(Refusal::conflict(format!(
+            "this route already belongs to service `{}`",
+            own.service_name
+        )))
     }
 
     /// Adds an entry's outcome to the report. A route's twin, which only redirects plain HTTP, is
@@ -317,7 +323,8 @@ fn name(entry: &Entry<'_>) -> String {
     format!("router `{}` of `{}`", entry.claim.router, entry.claim.source.name)
 }
 
-/// Whether each of the two routes may refuse or redirect a request that the other one serves.
+/// Whether both routes have access control or redirects, and these differ, so that either may
+/// refuse or redirect a request that the other serves.
 fn have_other_guards(one: &Opening<'_>, other: &Opening<'_>) -> bool {
     let one = &one.options;
     let other = &other.options;

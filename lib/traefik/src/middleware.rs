@@ -17,8 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// expansion of a chain that contains itself.
 const MIDDLEWARES_MAX: usize = 16;
 
-const SECOND: &str =
-    "it has no effect: of a router's middlewares of this kind, only the first counts";
+const SECOND: &str = "it has no effect: only a router's first middleware of this kind is applied";
 
 /// The settings of the middleware `headers` that set one response header, as setting, header and
 /// value. A value of `None` is taken from the label. Of two settings for the same header, the later
@@ -35,16 +34,16 @@ const HEADERS: [(&str, &str, Option<&str>); 9] = [
     ("permissionspolicy", "permissions-policy", None),
 ];
 
-/// What the middlewares of one router do.
+/// The combined effect of one router's middlewares.
 #[derive(Default)]
 pub(crate) struct Effects<'a> {
     /// The route's options, except for those that depend on the host or the path.
     options: RouteOptions,
     /// The label `stripprefix.prefixes`.
     strip: Option<&'a Label>,
-    /// Plain HTTP is redirected.
+    /// Whether plain HTTP requests are redirected to HTTPS.
     pub(crate) needs_https: bool,
-    /// Version 0.1.0 did not support the router's middlewares.
+    /// Whether the router uses middlewares that Shoal 0.1.0 did not support.
     pub(crate) is_new: bool,
     /// Why the middlewares may allow more requests than they do in Traefik, even though version
     /// 0.1.0 accepted them.
@@ -126,7 +125,10 @@ impl<'a> Effects<'a> {
         let kinds = BTreeSet::from_iter(section.keys().filter_map(|key| key.split('.').next()));
         let Some((first, kind)) = section.values().next().zip(kinds.first()) else { return Ok(()) };
         if kinds.len() > 1 {
-            return Err(Refusal::of_label(first, "Traefik refuses a middleware of two kinds"));
+            return Err(Refusal::of_label(
+                first,
+                "Traefik rejects a middleware that has two types",
+            ));
         }
         self.check_settings(scope, middleware, kind)?;
         let get = |setting: &str| section.get(&format!("{kind}.{setting}"));
@@ -186,11 +188,14 @@ impl<'a> Effects<'a> {
             if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
                 return Err(Refusal::of_label(
                     label,
-                    "Traefik does not know this setting or its value",
+                    "Traefik does not recognize this setting or its value",
                 ));
             } else if is_idle && setting.starts_with("sourcecriterion.ipstrategy") {
-                self.notes
-                    .push(label.says("it has no effect: `--trusted-proxy` says who the client is"));
+                self.notes.push(
+                    label.says(
+                        "it has no effect: `--trusted-proxy` determines the client's address",
+                    ),
+                );
             } else if is_idle {
                 self.notes.push(label.says("it has no effect"));
             } else if kind != "headers" && !honoured.contains(&setting) {
@@ -200,7 +205,7 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    /// The stage of the next middleware.
+    /// Returns whether the next middleware runs before or after authentication.
     fn stage(&self) -> Stage {
         let has_login = !self.options.users.is_empty() || self.options.forward_auth.is_some();
         if has_login { Stage::AfterLogin } else { Stage::BeforeLogin }
@@ -252,7 +257,7 @@ impl<'a> Effects<'a> {
         if !self.options.users.is_empty() {
             return Err(repeated(users));
         }
-        // If a user has two lines, Traefik uses the last one.
+        // If a user name is listed twice, Traefik uses the last entry.
         let mut lines = BTreeMap::new();
         for line in users.items() {
             let [name, _] = line.split(':').collect::<Vec<_>>()[..] else {
@@ -284,8 +289,8 @@ impl<'a> Effects<'a> {
             return Err(repeated(address));
         }
         if self.strip.is_some() {
-            let why =
-                "it would be asked about the path with its prefix: put it before `stripprefix`";
+            let why = "the authentication service would receive the path with its prefix: put this \
+                 middleware before `stripprefix`";
             self.doubt = Some(address.says(why));
         }
         let wrong = || {
@@ -320,7 +325,7 @@ impl<'a> Effects<'a> {
 
     fn redirect(&mut self, regex: &Label, to: &Label, section: &Section) -> Result<(), Refusal> {
         if rule::compile(&regex.value).is_none() {
-            return Err(Refusal::of_label(regex, "the expression is wrong, or too large"));
+            return Err(Refusal::of_label(regex, "the regular expression is invalid or too large"));
         }
         if self.strip.is_some() {
             self.doubt = Some(regex.says("put this middleware before `stripprefix`"));
@@ -415,7 +420,8 @@ fn settings_of(
     match kind {
         "basicauth" => (&["users", "removeheader"], &["realm"]),
         "ipallowlist" | "ipwhitelist" => (&["sourcerange"], &[]),
-        // All cookies of the authentication service reach the client, not only the listed ones.
+        // Shoal passes all cookies of the authentication service to the client, not only those
+        // listed in `addauthcookiestoresponse`.
         "forwardauth" => (
             &["address", "authresponseheaders", "trustforwardheader", "addauthcookiestoresponse"],
             &[],

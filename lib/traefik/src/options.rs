@@ -61,7 +61,9 @@ pub(crate) fn cors(section: &Section, stage: Stage) -> Result<Option<Cors>, Refu
     let are_usable = origin_patterns.len() <= ORIGIN_PATTERNS_MAX
         && origin_patterns.iter().all(|pattern| rule::compile(pattern).is_some());
     if let Some(label) = patterns.filter(|_| !are_usable) {
-        let why = format!("an expression is wrong, or there are more than {ORIGIN_PATTERNS_MAX}");
+        let why = format!(
+            "a regular expression is invalid, or there are more than {ORIGIN_PATTERNS_MAX} of them"
+        );
         return Err(Refusal::of_label(label, why));
     }
     let off = Cors { max_age_s: Some(0), stage, is_from_labels: true, ..Cors::default() };
@@ -78,7 +80,7 @@ pub(crate) fn cors(section: &Section, stage: Stage) -> Result<Option<Cors>, Refu
     Ok((cors != off || is_on(section, "headers.addvaryheader")).then_some(cors))
 }
 
-/// A middleware `compress`.
+/// Parses a `compress` middleware.
 pub(crate) fn compression(section: &Section, notes: &mut Vec<String>) -> Option<Compression> {
     let known = [Encoding::Gzip, Encoding::Zstd];
     let mut encodings = known.to_vec();
@@ -173,7 +175,7 @@ fn list(section: &Section, key: &str) -> Vec<String> {
     items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
-/// `None` unless the setting is a number above 0.
+/// Returns the setting `key` if it is a number above 0.
 fn count(section: &Section, key: &str) -> Option<u32> {
     let number = section.get(key)?.number().filter(|number| *number > 0)?;
     Some(number.try_into().unwrap_or(u32::MAX))

@@ -36,12 +36,12 @@ pub struct MadeRoute {
 pub struct Conflict {
     /// The name of the service with the labels.
     pub claimant: String,
-    /// The name of the service that already has what is claimed.
+    /// The name of the service that already owns the route or router name.
     pub holder: String,
     pub over: Contested,
 }
 
-/// What a [`Conflict`] is about.
+/// The route or router name that two services both claim in a [`Conflict`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contested {
     /// The owner's spec has this route, and keeps it.

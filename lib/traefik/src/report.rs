@@ -18,7 +18,7 @@ pub(crate) fn report(claim: &Claim<'_>) -> LabelRoute {
             None => (LabelRouteState::Open, describe(opening)),
             Some(doubt) => (
                 LabelRouteState::Unreviewed,
-                format!("only until the labels are reviewed; {doubt}"),
+                format!("open only until the labels are reviewed; {doubt}"),
             ),
         },
         Err(refusal) if refusal.kind == RefusalKind::KeptBack => {

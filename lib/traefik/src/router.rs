@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 const PRIORITY_MAX: i64 = i64::MAX - 1_000;
 const NO_PORT: &str = "the label `traefik.http.services.NAME.loadbalancer.server.port` is missing, \
                        or the router does not name its service";
-const UNREVIEWED: &str = "0.1.0 did not open it: answer `shoal swarm update --traefik-labels`";
+const UNREVIEWED: &str = "Shoal 0.1.0 did not open this route: review the labels, and confirm them \
+     with `shoal swarm update --traefik-labels`";
 
 /// One alternative of a router's rule, and how the requests that it matches are to be handled.
 #[derive(Clone)]
@@ -32,7 +33,7 @@ pub(crate) struct Claim<'a> {
     pub(crate) unguarded_target: Option<(ServiceId, u16)>,
 }
 
-/// Where a router listens.
+/// The ports on which a router accepts requests: plain HTTP, HTTPS or both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ports {
     /// Only on entry points that the internet does not reach.
@@ -53,7 +54,7 @@ pub(crate) struct Opening<'a> {
     pub(crate) options: RouteOptions,
     /// Why the route will be closed once the operator has reviewed the labels.
     pub(crate) doubt: Option<String>,
-    /// Version 0.1.0 did not open this route.
+    /// Whether Shoal 0.1.0 would have left this route closed.
     is_new: bool,
 }
 
@@ -65,19 +66,19 @@ pub(crate) fn claims<'a>(
     notes: &mut Vec<String>,
 ) -> Vec<Claim<'a>> {
     let doubt = source.doubt(scope.settings);
-    // Each route may have a twin for plain HTTP, so the limit is doubled.
+    // Each route may need a second rule for plain HTTP, so twice the route limit is allowed.
     let has_too_many = source.id.is_some()
         && source.terms.values().map(Vec::len).sum::<usize>() > 2 * ROUTES_PER_SERVICE_MAX;
     let refusal = match &doubt {
         _ if source.id.is_none() => Some(Refusal::kept_back(
-            "the routers of a file open no route: write labels or `--route`",
+            "routers that are defined in a file create no routes: use labels or `--route`",
         )),
         Some(doubt) if scope.settings.is_reviewed => Some(Refusal::kept_back(doubt)),
         _ if source.is_too_large => {
             Some(format!("the labels `traefik.*` have more than {LABELS_BYTES_MAX} bytes").into())
         }
         _ if has_too_many => {
-            Some(format!("the labels make more than {ROUTES_PER_SERVICE_MAX} routes").into())
+            Some(format!("the labels define more than {ROUTES_PER_SERVICE_MAX} routes").into())
         }
         _ => None,
     };
@@ -95,8 +96,9 @@ pub(crate) fn claims<'a>(
         }
         for term in terms {
             let claim = router.claim(term, &evaluated);
-            // The router's narrower claim is kept too, because a route from a service spec may
-            // replace the claim on the whole host.
+            // A router that may require client certificates claims the whole host. Its narrower
+            // claim is kept too, because a route from a service spec may replace the claim on the
+            // whole host.
             if router.client_certificates().is_some() {
                 claims.push(Claim {
                     region: Region::default(),
@@ -220,7 +222,7 @@ impl<'a> Router<'_, 'a> {
             return Err(why.into());
         }
         if self.priority() > PRIORITY_MAX {
-            return Err("its `priority` is too high, or is no plain decimal number"
+            return Err("its `priority` is too high, or is not a plain decimal number"
                 .to_owned()
                 .into());
         }
@@ -257,7 +259,9 @@ impl<'a> Router<'_, 'a> {
         let only = own.keys().next().filter(|_| own.len() == 1);
         let name = label.map(|label| &label.value).or(only).ok_or(NO_PORT.to_owned())?;
         if name.ends_with("@internal") {
-            return Err(Refusal::kept_back(format!("it leads to `{name}`, a part of Traefik")));
+            return Err(Refusal::kept_back(format!(
+                "it points to `{name}`, an internal service of Traefik"
+            )));
         }
         let all = self.scope.services(self.source, name);
         let chosen = match label {
@@ -317,7 +321,9 @@ impl<'a> Router<'_, 'a> {
         let (mut options, is_new) = effects.options(term.host.as_ref(), &term.region)?;
         let is_plain = self.ports() == Ports::Plain;
         if is_plain && effects.needs_https {
-            return Err(Refusal::conflict("it only redirects to HTTPS, where no router serves it"));
+            return Err(Refusal::conflict(
+                "it only redirects to HTTPS, but no HTTPS router serves these requests",
+            ));
         }
         if is_plain {
             options.tls = RouteTls::Off;
@@ -367,7 +373,7 @@ fn read_target<'a>(
             ("server.scheme", "https") if is_reviewed => target.task_tls = true,
             ("server.scheme", "https") => return Err(Refusal::of_label(label, UNREVIEWED)),
             ("server.scheme" | "server.url", _) => {
-                let way = "give `server.port`, and the scheme `http`, `https` or `h2c`";
+                let way = "set `server.port`, and use the scheme `http`, `https` or `h2c`";
                 return Err(Refusal::of_label(label, way));
             }
             ("serverstransport", _) => {

@@ -87,7 +87,8 @@ pub(crate) fn wildcard_of(host: &Host) -> Option<Host> {
     format!("*.{parent}").parse().ok()
 }
 
-/// `is_negated` carries a `!` down to the matchers, and swaps `&&` and `||` on the way.
+/// A parser for Traefik rules. Its methods pass `is_negated` down to apply a `!` to the matchers,
+/// swapping `&&` and `||` on the way (De Morgan's laws).
 struct Parser<'a> {
     rest: &'a str,
 }
@@ -132,7 +133,8 @@ impl Parser<'_> {
         self.take(")").then_some(terms)
     }
 
-    /// Of the escapes in Go's double quotes, only `\\` is read.
+    /// Parses a string in backticks or double quotes. In double quotes, the only supported escape
+    /// is `\\`.
     fn quoted(&mut self) -> Option<String> {
         let quote = ["`", "\""].into_iter().find(|quote| self.take(quote))?;
         let (value, rest) = self.rest.split_once(quote)?;
@@ -168,7 +170,7 @@ fn matcher(name: &str, value: &str, is_negated: bool) -> Option<Term> {
     if !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
         return None;
     }
-    // Traefik takes `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`, and no other
+    // Traefik accepts `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`, and no other
     // spelling.
     let is = |known: &str| {
         let lower = known.to_ascii_lowercase();
@@ -346,7 +348,7 @@ impl Region {
             && self.except_clients.iter().all(|block| other.except_clients.contains(block))
     }
 
-    /// False only if no request is in both.
+    /// Whether the regions may share a request. Returns false only if they certainly don't.
     pub(crate) fn may_overlap(&self, other: &Self) -> bool {
         let meet = |(one, two): (IpNet, IpNet)| one.contains(&two) || two.contains(&one);
         (self.has_paths_of(other) || other.has_paths_of(self))

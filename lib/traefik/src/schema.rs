@@ -3,8 +3,9 @@
 
 use crate::section::Label;
 
-/// Each word is a lowercase key. A trailing `*` matches any suffix. A letter after a colon gives
-/// the value's type: `b` for a boolean, `n` for a number and `d` for a duration.
+/// The general labels, as lowercase keys separated by spaces. A trailing `*` matches any suffix. A
+/// letter after a colon gives the value's type: `b` for a boolean, `n` for a number and `d` for a
+/// duration.
 const GENERAL: &str =
     "docker.network docker.lbswarm:b docker.allownonrunning:b swarm.network swarm.lbswarm:b";
 
@@ -109,7 +110,7 @@ fn accepts(words: &str, key: &str, label: &Label) -> bool {
     })
 }
 
-/// A number of seconds, or a text such as `1m30s`.
+/// Whether the text is a number of seconds, or a duration such as `1m30s`.
 fn is_duration(text: &str) -> bool {
     let units = text.split(|letter: char| letter.is_ascii_digit() || letter == '.');
     let mut units = units.filter(|unit| !unit.is_empty());

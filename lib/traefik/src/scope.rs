@@ -116,7 +116,7 @@ impl<'a> Scope<'a> {
         self.settings.entry_points.get(name).copied().or(usual.map(|(_, kind)| *kind))
     }
 
-    /// Another service that has a router of this name.
+    /// Returns another service that also defines a router with this name.
     pub(crate) fn namesake(
         &self,
         source: &Definitions,
@@ -167,7 +167,11 @@ impl<'a> Scope<'a> {
         match (own.or_else(read), all.first()) {
             (None, Some(first)) => {
                 let owner = &first.source.name;
-                Err(label.says(format!("`{name}` is of service `{owner}`, which is closed")).into())
+                Err(label
+                    .says(format!(
+                        "`{name}` is defined by service `{owner}`, whose routes are closed"
+                    ))
+                    .into())
             }
             (chosen, _) => Ok(chosen.copied()),
         }

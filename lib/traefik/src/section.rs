@@ -35,7 +35,8 @@ impl Label {
         }
     }
 
-    /// The value as a decimal number. Go would read one with a leading zero as octal.
+    /// Parses the value as a plain decimal number. A leading zero is rejected, because Go would
+    /// read the number as octal.
     pub(crate) fn number(&self) -> Option<i64> {
         self.value.parse().ok().filter(|number: &i64| number.to_string() == self.value)
     }

@@ -1,4 +1,5 @@
-//! What one service's labels or one file define, without regard to the rest of the cluster.
+//! The routers, services and middlewares that one service's labels or one file define, independent
+//! of the rest of the cluster.
 
 use crate::file::{self, FileError};
 use crate::rule::{self, Term};
@@ -18,7 +19,7 @@ pub(crate) const LABELS_BYTES_MAX: usize = 16 << 10;
 pub struct Definitions {
     /// The name of the service or of the config.
     pub(crate) name: String,
-    /// `None` for a file.
+    /// The service's id, or `None` for a file.
     pub(crate) id: Option<ServiceId>,
     /// The name of the stack that the service or config belongs to. Empty if there is none.
     pub(crate) stack: String,
@@ -28,7 +29,8 @@ pub struct Definitions {
     labels: Labels,
     /// The value of `traefik.enable` is true.
     is_enabled: bool,
-    /// The labels that Traefik would refuse, or that only its constraints can have used.
+    /// The labels that Traefik would reject, or that could only have been used in its constraint
+    /// expressions.
     unknown: Vec<Label>,
     pub(crate) routers: BTreeMap<String, Section>,
     /// The alternatives of each router's rule.
@@ -120,7 +122,7 @@ impl Definitions {
         Ok(source.with_terms())
     }
 
-    /// Returns false if the object already has this setting.
+    /// Adds one setting. Returns false if the object already has it.
     fn add(&mut self, path: &[&str], label: &Label) -> bool {
         let [protocol, kind, name, rest] = path else { return true };
         let rest = rest.to_ascii_lowercase();
@@ -170,10 +172,10 @@ impl Definitions {
         };
         let label = self.unknown.iter().find(|label| !is_explained(label))?;
         Some(label.says(if is_of_http(label) {
-            "Traefik drops a service with an unknown label or a wrong value: correct it, or name it \
-             in `--traefik-harmless-label`"
+            "Traefik drops a service with an unknown label or a wrong value: correct the label, \
+             or list it in `--traefik-harmless-label`"
         } else {
-            "this label may have kept the service from the internet: remove it, or name it in \
+            "this label may have kept the service off the internet: remove it, or list it in \
              `--traefik-public-label` or `--traefik-harmless-label`"
         }))
     }

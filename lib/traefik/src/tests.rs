@@ -1,5 +1,5 @@
-//! Labels as people write them, and the routes that they come to.
-//! node/proxy/tests/outside/traefik.rs asks Traefik itself.
+//! Tests that translate realistic labels and check the resulting routes.
+//! node/proxy/tests/outside/traefik.rs tests against Traefik itself.
 
 use super::*;
 use shoal_model::route::options::{CountedBy, Stage};
@@ -22,8 +22,8 @@ fn reviewed() -> Cluster {
     Cluster { settings, ..Cluster::default() }
 }
 
-/// Each line is a label, and `-NAME` removes one. `r.`, `s.` and `m.` stand for the beginnings of
-/// routers, services and middlewares. The service is enabled and has a port.
+/// Builds a service spec with Traefik enabled and a port. Each line is a label, and `-NAME` removes
+/// one. `r.`, `s.` and `m.` abbreviate the label prefixes of routers, services and middlewares.
 fn spec(number: usize, lines: &str) -> ServiceSpec {
     let name = format!("s{number}");
     let mut labels = Labels::new();
@@ -46,7 +46,8 @@ fn spec(number: usize, lines: &str) -> ServiceSpec {
 }
 
 impl Cluster {
-    /// `---` stands between the labels of two services, which are called `s0`, `s1` and so on.
+    /// Translates the labels of several services, separated by `---`. The services are named `s0`,
+    /// `s1` and so on.
     fn translate(&self, services: &str) -> Translation {
         let source = |(number, lines)| {
             Definitions::of_service(ServiceId::from_bits(number as u128), &spec(number, lines))
@@ -60,8 +61,8 @@ impl Cluster {
         translate(&Input { settings: &self.settings, sources, own_routes: own.collect() })
     }
 
-    /// In `routes`, `!` marks a closed route and `+` a guarded one. `expected_reports` is a part of
-    /// what the user is told.
+    /// Checks the translation of `services`. In `routes`, `!` marks a closed route and `+` one with
+    /// access control. `expected_reports` must appear in the reports to the user.
     #[track_caller]
     fn check(&self, services: &str, routes: &str, expected_reports: &str) {
         let translation = self.translate(services);
@@ -151,7 +152,7 @@ fn router_that_is_not_honoured_closes_its_host_and_path_for_all_services() {
         Cluster { own_routes: vec![RouteSpec::new("a.io".parse().unwrap(), 80)], ..reviewed() };
     own.check(&format!("{ADMIN}\nr.admin.service=noop@internal"), "!a.io/admin", "");
     own.check("r.a.rule=PathPrefix(`/admin`)", "", "needs a `Host`");
-    own.check(SITE, "", "it is a route of service `own`");
+    own.check(SITE, "", "this route already belongs to service `own`");
 }
 
 #[test]
@@ -172,7 +173,8 @@ fn rule_that_is_not_understood_closes_all_that_it_may_match() {
     ] {
         check(&format!("{SITE}---r.b.rule={rule}"), routes, "");
     }
-    // An unsupported router closes nothing if it has no guard and leads to the same tasks.
+    // An unsupported router closes no route if it has no access control and leads to the same
+    // tasks.
     check(&format!("{SITE}\nr.b.rule=Host(`a.io`) && Method(`POST`)"), "a.io", "not supported");
     check(&format!("{SITE}---r.b.rule=HostRegexp(`.+`)\nr.b.priority=1"), "a.io", "");
 }
@@ -235,7 +237,7 @@ fn middleware_is_taken_from_its_one_definition() {
     check(&format!("{user}---{login}"), "+a.io", "basic-auth of 1 user");
     check(&format!("{user}\n{login}---{login}"), "+a.io", "");
     check(&format!("{user}\n{login}---m.x.compress=true"), "", "define middleware `x` differently");
-    check(&format!("{user}---{login}\n-enable"), "", "which is closed");
+    check(&format!("{user}---{login}\n-enable"), "", "whose routes are closed");
     for file in [
         "http:\n  middlewares:\n    x: {chain: {middlewares: [y, z]}}\n    y: {compress: {}}\n    z:\n      \
          ipAllowList:\n        sourceRange:\n          - 10.0.0.0/8\n          - ::1\n  routers:\n    \
@@ -308,7 +310,7 @@ fn upgrade_keeps_doubtful_routes_and_opens_no_new_one() {
         "",
         "0.1.0 did not",
     );
-    // A proxy of 0.1.0 can serve every route.
+    // The generated route uses no option that a 0.1.0 proxy lacks.
     let translation = upgraded.translate("r.a.rule=Host(`a.io`) && PathPrefix(`/x/`)");
     let spec = &translation.routes[&"a.io/x".parse().unwrap()].spec;
     assert_eq!(spec.options, RouteOptions::default());

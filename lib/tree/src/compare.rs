@@ -1,4 +1,5 @@
-//! Finds what an overlay's upper directory, or a whole tree, changes in the layers below it.
+//! Finds the changes that an overlay's upper directory, or a whole tree, makes to the layers below
+//! it.
 
 use super::confined::is_whiteout;
 use super::names::join;

@@ -59,7 +59,7 @@ pub enum Compression {
     Zstd,
 }
 
-/// A compression that an archive may have, but a layer may not.
+/// A compression format that is allowed for archives, but not for layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the data is compressed with {program}")]
 pub struct ForeignCompression {
@@ -108,10 +108,10 @@ impl Compression {
     }
 }
 
-/// The members of a gzip stream, one after the other. Like the program `gzip`, it ignores zeros
-/// behind the last member: some tar programs pad their output to whole blocks.
+/// A reader that decompresses all members of a gzip stream in sequence. Like the `gzip` program, it
+/// ignores zeros after the last member, because some tar programs pad their output to whole blocks.
 struct Gzip<R> {
-    /// `None` at the end of the stream.
+    /// The decoder of the current member, or `None` at the end of the stream.
     member: Option<GzDecoder<R>>,
 }
 
@@ -130,7 +130,7 @@ impl<R: BufRead> Read for Gzip<R> {
     }
 }
 
-/// Returns whether another byte follows the zeros.
+/// Skips zero bytes, and returns whether any data follows them.
 fn skip_zeros(source: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let available = source.fill_buf()?;

@@ -97,7 +97,8 @@ impl Confined {
         match stat(dir, name)? {
             None if err.raw_os_error() == Some(libc::ENOENT) => {
                 mkdirat(dir, name, Mode::from_bits_truncate(0o755))?;
-                // A single entry with a deep path can create two thousand implicit directories.
+                // Limit the memory for these paths, because a single entry with a deep path can
+                // create two thousand implicit directories.
                 self.implicit_bytes += prefix.len();
                 if self.implicit_bytes > DIRECTORY_PATHS_BYTES_MAX {
                     return Err(io::Error::other(format!(
@@ -108,7 +109,8 @@ impl Confined {
                 self.implicit.insert(prefix.to_vec());
                 Ok(())
             }
-            // The layer removed the lower directory and then put a file below the same name.
+            // The layer has a whiteout for this directory, and then a file inside it. Replace the
+            // whiteout with an opaque directory, so that the lower content stays hidden.
             Some(meta) if is_whiteout(&meta) => {
                 unlinkat(dir, name, UnlinkatFlags::NoRemoveDir)?;
                 mkdirat(dir, name, Mode::from_bits_truncate(0o755))?;

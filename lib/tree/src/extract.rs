@@ -85,7 +85,7 @@ impl<'a> Extractor<'a> {
 
     fn leave(&mut self, next: &Path) -> io::Result<()> {
         while let Some((path, time)) = self.unfinished.pop_if(|(dir, _)| !next.starts_with(dir)) {
-            // The directory may be gone already, or read-only.
+            // Skip a directory that has been removed meanwhile or is read-only.
             if let Some(dir) = self.root.node(&path).ok().filter(Node::is_dir) {
                 unless_read_only(set_time(&dir, time))?;
             }
@@ -137,7 +137,8 @@ impl<'a> Extractor<'a> {
             Kind::File => {
                 let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
                 let file = openat(&parent.fd, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?;
-                // The new file may have inherited its group from a set-group-ID directory.
+                // Always set the owner, because the new file may have inherited its group from a
+                // set-group-ID directory.
                 set_owner(&file, entry)?;
                 let file = std::fs::File::from(file);
                 return write_file(data, &file, entry, &self.pace).map(drop).map_err(

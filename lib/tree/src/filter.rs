@@ -11,13 +11,13 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 /// The user and group of a decompressor.
 const NOBODY: u32 = 65534;
 
-/// The output of `PROGRAM -dc`. The reading thread also feeds the program, so `source` may be
-/// borrowed.
+/// A reader for the output of `PROGRAM -dc`. The reading thread also writes the program's input, so
+/// `source` may be borrowed.
 pub(crate) struct Filter<R> {
     program: &'static str,
     source: R,
     child: Child,
-    /// The program's standard input, or `None` once the program takes no more.
+    /// The program's standard input, or `None` once it accepts no more input.
     input: Option<ChildStdin>,
     output: ChildStdout,
 }

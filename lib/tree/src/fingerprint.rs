@@ -12,7 +12,8 @@ pub fn of_bytes(bytes: impl AsRef<[u8]>) -> String {
     sha256(bytes).short().to_owned()
 }
 
-/// The fingerprint of a regular file or of a link. Nothing else has content.
+/// Returns the fingerprint of a regular file or a symbolic link, or `None` for other file types,
+/// which have no content.
 pub fn of_file(node: &impl TreeNode) -> io::Result<Option<String>> {
     Ok(match kind_of(node.stat()) {
         Some(Kind::File) => {

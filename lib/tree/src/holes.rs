@@ -13,7 +13,7 @@ const HOLE_BYTES_MIN: i64 = 64 << 20;
 /// holes.
 const PIECES_MAX: usize = 65_536;
 
-/// The parts of a file that are packed, or `None` for all of it.
+/// Returns the data ranges of a sparse file, or `None` if the whole file is to be packed.
 pub(crate) fn sparse(file: &File, stat: &FileStat) -> io::Result<Option<Vec<(u64, u64)>>> {
     let has_holes = stat.st_size - stat.st_blocks * 512 >= HOLE_BYTES_MIN;
     has_holes.then(|| pieces(file, stat.st_size)).transpose()
@@ -28,7 +28,7 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
             Err(Errno::ENXIO) => break,
             start => start?.min(size - 1),
         };
-        // The tar writer adds one more range to mark the end of the file.
+        // Leave space for the extra range that the tar writer adds to mark the end of the file.
         let is_last = pieces.len() + 2 == PIECES_MAX;
         end = if is_last {
             check_filling(file, size - start)?;
@@ -41,14 +41,16 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
     Ok(pieces)
 }
 
-/// When a file has more pieces than an archive can list, its remaining holes are written as zeros.
-/// That must not turn a small file into terabytes.
+/// Fails if filling in holes would inflate the file too much. When a file has more data ranges than
+/// an archive can list, its remaining holes are written as zeros, which could turn a small file
+/// into terabytes.
 fn check_filling(file: &File, bytes: i64) -> io::Result<()> {
     const GROWTH_MAX: i64 = 64;
     let on_disk = nix::sys::stat::fstat(file)?.st_blocks.saturating_mul(512);
     if bytes > on_disk.saturating_mul(GROWTH_MAX) {
         return Err(io::Error::other(format!(
-            "a sparse file has more than {PIECES_MAX} pieces, and {bytes} bytes after them"
+            "a sparse file has more than {PIECES_MAX} data segments, followed by another {bytes} \
+             bytes"
         )));
     }
     Ok(())

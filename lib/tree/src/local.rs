@@ -100,7 +100,7 @@ impl Root {
 /// A file of any kind, known by its name in an open directory.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// `None` is the working directory.
+    /// The parent directory. `None` means the working directory.
     dir: Option<Arc<OwnedFd>>,
     name: PathBuf,
     pub stat: FileStat,
@@ -122,7 +122,7 @@ impl Node {
         self.dir.as_ref().map_or(AT_FDCWD, |dir| dir.as_fd())
     }
 
-    /// `None` for a socket, which archives can't hold.
+    /// Returns the file type, or `None` for a socket, which archives can't store.
     pub fn kind(&self) -> Option<Kind> {
         kind_of(&self.stat)
     }
@@ -168,8 +168,8 @@ impl TreeNode for Node {
         let harmless = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
         let file = openat(self.dir(), &self.name, OFlag::O_RDONLY | harmless, Mode::empty())?;
         let now = fstat(&file)?;
-        // Editors replace a file when they save it. Using the size from the earlier lookup would
-        // truncate the new file.
+        // Check that the file was not replaced since its lookup, as editors do when they save.
+        // Using the size from the earlier lookup would truncate the new file.
         let is_same = kind_of(&now) == self.kind()
             && (self.is_dir()
                 || now.st_ino == self.stat.st_ino
@@ -218,7 +218,8 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    /// A directory with the root `in`, beside a file that must never be read.
+    /// Creates a test tree rooted at the directory `in`, next to a file outside the root that must
+    /// never be read.
     fn tree() -> (tempfile::TempDir, Root) {
         let dir = tempfile::tempdir().unwrap();
         let inner = dir.path().join("in");

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
-/// Absolute, without `.` and `..`.
+/// Normalizes a path lexically: the result is absolute, and has no `.` or `..`.
 pub fn normal(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for part in path.components() {
@@ -22,7 +22,7 @@ pub fn path_of(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
 }
 
-/// `dir/name`, or the one that is not empty.
+/// Returns `dir/name`, or just one of them if the other is empty.
 pub fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     let bare = dir.is_empty() || name.is_empty() || dir.ends_with(b"/");
     [dir, if bare { b"" } else { b"/" }, name].concat()

@@ -42,7 +42,7 @@ pub(crate) fn one_deeper(depth: usize) -> io::Result<usize> {
     Ok(depth + 1)
 }
 
-/// `None` for a socket, which archives can't hold.
+/// Returns the file type, or `None` for a socket, which archives can't store.
 pub(crate) fn kind_of(stat: &FileStat) -> Option<Kind> {
     Some(match stat.st_mode & libc::S_IFMT {
         libc::S_IFREG => Kind::File,

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The cost of starting a match, which allocates.
+/// The steps charged for starting a match, because that allocates memory.
 const CALL_STEPS: usize = 4;
 
 /// A pattern with `*`, `?`, `[a-z]`, `[^a-z]` and `\` to escape.
@@ -191,7 +191,7 @@ pub struct IgnoreRules {
 struct Rule {
     text: String,
     glob: Glob,
-    /// For an exception, its text up to the first wildcard.
+    /// If the rule is an exception (`!`), its text up to the first wildcard.
     exception: Option<String>,
 }
 

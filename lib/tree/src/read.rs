@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use crate::Kind;
 
-    /// An archive of one file, in a gzip stream that stores its bytes as they are.
+    /// Returns an archive of one file, in a gzip stream with uncompressed blocks.
     fn stored_gzip() -> Vec<u8> {
         let encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
         let mut archive = tar::Builder::new(encoder);

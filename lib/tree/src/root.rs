@@ -23,12 +23,12 @@ pub struct Root {
 }
 
 impl Root {
-    /// An open directory as root.
+    /// Uses an open directory as the root.
     pub fn from_fd(fd: OwnedFd) -> Self {
         Self { fd }
     }
 
-    /// A directory of the host as root.
+    /// Opens a directory of the host as the root.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         Ok(Self { fd: nix::fcntl::open(path, flags, Mode::empty())? })

@@ -100,7 +100,8 @@ pub struct Entry {
     pub size: u64,
     pub device: (u32, u32),
     pub xattrs: Pairs,
-    /// Offset and length of each piece that the archive stores; `None`: everything.
+    /// For a sparse file, the offset and length of each data range that the archive stores. `None`
+    /// means the whole file.
     pub sparse: Option<Vec<(u64, u64)>>,
 }
 
@@ -225,7 +226,8 @@ impl<R: BufRead> TarReader<R> {
         (self.remaining, self.padding) = (0, 0);
         while left > 0 {
             let buffer = self.source.fill_buf().map_err(TarError::Read)?;
-            // Docker's own client ends some archives right after the data of the last file.
+            // Allow missing padding at the end of the stream, because Docker's own client ends some
+            // archives right after the data of the last file.
             if buffer.is_empty() && left <= padding {
                 break;
             } else if buffer.is_empty() {
@@ -306,8 +308,8 @@ impl<R: BufRead> TarReader<R> {
             let value = pending.pax(field).map_or_else(|| signed_number(bytes), signed_decimal);
             value.ok_or_else(|| self.malformed(field))
         };
-        // The kernel takes the low 32 bits of what Go passes to it, so -2 is the usual id of
-        // `nobody`.
+        // Truncate the id to 32 bits, as happens when Go passes it to the kernel. That makes -2 the
+        // usual id of `nobody`.
         let uid = number("uid", &old.uid)? as u32;
         let gid = number("gid", &old.gid)? as u32;
         // A directory stored with the type flag of a regular file may also have data, which is
@@ -354,7 +356,8 @@ impl<R: BufRead> TarReader<R> {
         })
     }
 
-    /// A number that can't be read must not count as zero, because the device 0:0 is a whiteout.
+    /// Parses the major and minor device numbers. An unparsable number must not become zero,
+    /// because the device 0:0 is a whiteout.
     fn device(&self, block: &[u8; BLOCK]) -> Result<(u32, u32), TarError> {
         let has_fields = block[MAGIC].starts_with(b"ustar\0") || block[MAGIC] == *GNU_MAGIC;
         let number = |field: Range<usize>| {
@@ -384,8 +387,9 @@ impl<R: BufRead> TarReader<R> {
         Ok(match type_byte {
             // Before ustar a directory was a file whose name ends in a slash.
             0 | b'0' if path.ends_with(b"/") => Kind::Directory,
-            // If such an entry were written to another archive, the trailing slash would make it a
-            // directory, and its data would be parsed as further entries.
+            // Reject a contiguous or sparse file whose name ends in a slash. If it were written to
+            // another archive, the slash would make it a directory, and its data would be parsed as
+            // further entries.
             b'7' | b'S' if path.ends_with(b"/") => return Err(self.malformed("path")),
             0 | b'0' | b'7' | b'S' => Kind::File,
             b'1' => Kind::HardLink,
@@ -486,7 +490,8 @@ impl<R: BufRead> TarReader<R> {
         Ok((size, pieces.collect()))
     }
 
-    /// The map of PAX sparse format 1.0: decimal lines in front of the data, filled up to a block.
+    /// Reads the map of PAX sparse format 1.0: lines of decimal numbers before the data, padded to
+    /// a whole block.
     fn read_sparse_map(&mut self) -> Result<Vec<u64>, TarError> {
         let mut used = 0_u64;
         let mut line = |reader: &mut Self| -> Result<u64, TarError> {

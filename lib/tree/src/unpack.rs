@@ -60,7 +60,7 @@ pub enum UnpackError {
         path: String,
     },
     /// A hard link to something that the layer does not have.
-    #[error("entry `{path}` is a hard link to `{target}`, which the layer does not have")]
+    #[error("entry `{path}` is a hard link to `{target}`, which is not in the layer")]
     LinkTarget { path: String, target: String },
     /// A limit was reached.
     #[error("the layer has more {what} than the limit of {limit}")]
@@ -82,7 +82,7 @@ pub enum UnpackError {
         /// The directory into which the layer is unpacked.
         root: PathBuf,
     },
-    /// The file system refused.
+    /// A write to the file system failed.
     #[error("failed to write entry `{path}`")]
     Write {
         path: String,
@@ -98,7 +98,7 @@ pub struct Unpacked {
     pub bytes: u64,
     /// Entries of the archive.
     pub entries: u64,
-    /// The layer hides everything below it.
+    /// Whether the layer's root is opaque, hiding all lower layers.
     pub opaque_root: bool,
     pub has_whiteouts: bool,
     /// Directories that the archive used without listing them: their owner and mode come from the
@@ -261,8 +261,8 @@ impl Unpacker {
             None => mkdirat(dir, name, mode)?,
             Some(meta) if is_type(&meta, SFlag::S_IFDIR) => self.tree.listed(path),
             Some(meta) => {
-                // A directory in the place of a removed lower one must not show the lower one's
-                // content.
+                // A directory that replaces a whiteout must be opaque, so that the deleted lower
+                // directory's content stays hidden.
                 opaque = is_whiteout(&meta);
                 self.replace(dir, name, |dir| mkdirat(dir, name, mode))?;
             }
@@ -340,7 +340,8 @@ impl Unpacker {
         let mode = Mode::from_bits_truncate(0o600);
         match mknodat(&*dir, hidden, SFlag::S_IFCHR, mode, 0) {
             Ok(()) => Ok(()),
-            // A whiteout hides only files in lower layers, never files in its own layer.
+            // This layer already has the name. Keep it, because a whiteout hides only files in
+            // lower layers. A directory becomes opaque.
             Err(Errno::EEXIST) => match open_dir_at(&dir, hidden) {
                 Ok(own) => set_xattr(&own, OPAQUE_XATTR, b"y").map_err(fail),
                 Err(err) if matches!(err.raw_os_error(), Some(libc::ENOTDIR | libc::ELOOP)) => {
@@ -357,7 +358,7 @@ impl Unpacker {
             let time = timespec(*mtime);
             let set = self.tree.open_dir(path).and_then(|dir| Ok(futimens(dir, &time, &time)?));
             match set {
-                // A later entry removed or replaced the directory.
+                // Ignore a directory that a later entry removed or replaced.
                 Err(err)
                     if matches!(
                         err.raw_os_error(),
@@ -421,7 +422,8 @@ pub(crate) fn write_file(
     Ok(written)
 }
 
-/// Owner before mode and capabilities: changing the owner clears both.
+/// Sets a file's metadata. The owner is set before the mode and capabilities, because changing the
+/// owner clears the set-user-ID bit and the capabilities.
 fn set_file_metadata(file: &File, entry: &Entry) -> io::Result<()> {
     set_owner(file, entry)?;
     fchmod(file, Mode::from_bits_truncate(entry.mode))?;
@@ -445,7 +447,7 @@ fn set_owner(file: &impl std::os::fd::AsFd, entry: &Entry) -> io::Result<()> {
     Ok(fchown(file, Some(uid), Some(gid))?)
 }
 
-/// Metadata of files that can't be opened: links, devices, pipes.
+/// Sets the metadata of a file that can't be opened: a symlink, device or pipe.
 fn set_metadata_at(dir: &OwnedFd, name: &[u8], entry: &Entry) -> io::Result<()> {
     let uid = Uid::from_raw(entry.uid);
     let gid = Gid::from_raw(entry.gid);
@@ -464,7 +466,8 @@ pub(crate) fn timespec((seconds, nanos): (i64, u32)) -> TimeSpec {
     TimeSpec::new(seconds, i64::from(nanos))
 }
 
-/// The path without `.`, doubled and leading slashes; `None` if it climbs above its start.
+/// Removes `.` components, repeated slashes and leading slashes from a path. Returns `None` if `..`
+/// escapes its starting directory.
 pub fn clean(path: &[u8]) -> Option<Vec<u8>> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|b| *b == b'/') {

@@ -26,7 +26,7 @@ impl Node {
         Ok(Self { stat: fstat(&fd)?, fd, depth: 0 })
     }
 
-    /// `None` for a socket, which archives can't hold.
+    /// Returns the file type, or `None` for a socket, which archives can't store.
     pub fn kind(&self) -> Option<Kind> {
         kind_of(&self.stat)
     }

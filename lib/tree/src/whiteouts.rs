@@ -24,7 +24,8 @@ struct Directory<'a> {
     merged: Vec<&'a PathBuf>,
 }
 
-/// `lower` are the trees below `tree`, top first.
+/// Removes the whiteouts in `tree` that overlayfs would leave visible. `lower` lists the layers
+/// below `tree`, top first.
 pub fn remove_unmerged(tree: &Path, lower: &[PathBuf]) -> io::Result<()> {
     let start = Directory { path: PathBuf::new(), merged: lower.iter().collect() };
     let mut pending = vec![(Rc::new(start), OsString::from("."))];
@@ -97,7 +98,7 @@ pub fn link_to_lower(tree: &Path, lower: &[PathBuf], path: &[u8], target: &[u8])
         }
         let own = Root::open(tree)?.open_or_create(path_of(own_dir), true)?;
         return match nix::unistd::linkat(&dir, name, &own, own_name, AtFlags::empty()) {
-            // A later entry has taken the name.
+            // A later entry of the archive has already created this name, and takes precedence.
             Err(nix::errno::Errno::EEXIST) => Ok(()),
             linked => Ok(linked?),
         };

@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 const PIECES_MAX: usize = 8;
 const PIECE_BYTES: usize = 128 << 10;
 
-/// A POSIX archive. Without [`Self::finish`] it has no end marker.
+/// Writes a POSIX tar archive. The end marker is written only by [`Self::finish`].
 #[derive(Debug)]
 pub struct TarWriter<W>(pub W);
 
 impl<W: Write> TarWriter<W> {
-    /// Adds an entry. Its name is written as it is: clients look for a leading `./` or `/`.
+    /// Adds an entry. Its name is not normalized, because clients look for a leading `./` or `/`.
     pub fn put(&mut self, mut entry: Entry, data: &mut dyn BufRead) -> io::Result<()> {
         if entry.kind == Kind::Directory && !entry.path.ends_with(b"/") {
             entry.path.push(b'/');
@@ -98,7 +98,8 @@ fn header(entry: &Entry, pax: &mut Vec<u8>) -> io::Result<tar::Header> {
     Ok(header)
 }
 
-/// A PAX record starts with its length, which counts its own digits.
+/// Appends a PAX record. The record starts with its total length, which includes the digits of the
+/// length itself.
 fn record(pax: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     let digits = |number: usize| number.ilog10() as usize + 1;
     let rest = key.len() + value.len() + 3;
@@ -122,7 +123,7 @@ fn spawn_writer(fill: Fill) -> mpsc::Receiver<io::Result<Bytes>> {
         let mut tar = TarWriter(BufWriter::with_capacity(PIECE_BYTES, Pieces(sender.clone())));
         if let Err(err) = fill(&mut |entry, data| tar.put(entry, data)).and_then(|()| tar.finish())
         {
-            // If the reader has gone, nobody needs the error either.
+            // A send error is ignored: if the receiver was dropped, nobody needs the error.
             drop(sender.blocking_send(Err(err)));
         }
     });

@@ -33,7 +33,7 @@ pub(crate) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
 pub(crate) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
     for (name, value) in pairs.iter().filter(|(name, _)| is_portable(name)) {
         match set_xattr(file, name, value) {
-            // Not every file system has `user.` attributes.
+            // Ignore this error, because not every file system supports `user.` attributes.
             Err(err)
                 if name.starts_with(b"user.") && err.raw_os_error() == Some(libc::EOPNOTSUPP) => {}
             other => other?,

@@ -35,19 +35,20 @@ pub fn parse_days(text: &str) -> Option<Duration> {
     if rest.is_empty() { Some(days) } else { days.checked_add(parse_go_duration(rest)?) }
 }
 
-/// A duration, or `0`, in nanoseconds. The result fits an `i64`.
+/// Parses a duration, or `0`, into nanoseconds. The result fits an `i64`.
 pub fn parse_nanos(text: &str) -> Option<u64> {
     let span = if text == "0" { Duration::ZERO } else { parse_go_duration(text)? };
     i64::try_from(span.as_nanos()).ok().map(i64::unsigned_abs)
 }
 
-/// `1.5` CPUs, in billionths.
+/// Parses a number of CPUs, such as `1.5`, into billionths of a CPU.
 pub fn parse_nano_cpus(text: &str) -> Option<i64> {
     let cpus = text.parse::<f64>().ok().filter(|cpus| (0.0..=1e6).contains(cpus))?;
     Some((cpus * 1e9).round() as i64)
 }
 
-/// `1000`, `512k`, `10MB`, `1.5GiB`, in powers of 1024. The result fits an `i64`.
+/// Parses a size such as `1000`, `512k`, `10MB` or `1.5GiB` into bytes. Units are powers of 1024.
+/// The result fits an `i64`.
 pub fn parse_size(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
     let unit = lower.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');

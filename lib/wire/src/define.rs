@@ -1,4 +1,4 @@
-//! Macros that declare the API's objects and words, so that each field takes one line.
+//! Macros that declare the API's objects and string enums, so that each field takes one line.
 
 /// Declares a JSON object as a struct with public fields. Names are in PascalCase, and an absent
 /// field is its default.
@@ -35,8 +35,9 @@ macro_rules! objects_named {
     )*};
 }
 
-/// Declares an enum whose values are words in JSON, on the command line and in messages. The first
-/// is the default, and `| ""` after it lets the empty text stand for it.
+/// Declares an enum whose variants are written as strings in JSON, on the command line and in
+/// messages. The first variant is the default. With `| ""` after it, the empty string also parses
+/// as that variant.
 macro_rules! words {
     ($($enums:tt)*) => { $crate::define::words_with! { derive(); $($enums)* } };
 }
@@ -62,7 +63,7 @@ macro_rules! words_with {
         }
 
         impl $name {
-            /// The word in the API.
+            /// Returns the variant's string in the API.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     Self::$first => $first_word,
@@ -109,13 +110,13 @@ pub(crate) mod with_schema {
     pub(crate) use {objects_with_schema as objects, words_with_schema as words};
 }
 
-/// An enum whose values are words.
+/// An enum whose variants are written as strings.
 pub trait Word: Copy + 'static {
-    /// Each word with its value.
+    /// All variants, each with its string.
     const ALL: &[(&str, Self)];
 }
 
-/// A text is none of the words of an enum.
+/// The error for a string that matches no variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected one of {}", .0.join(", "))]
 pub struct UnknownWord(Vec<&'static str>);
@@ -125,7 +126,7 @@ pub(crate) fn find_word<T: Word>(text: &str) -> Result<T, UnknownWord> {
     found.map(|it| it.1).ok_or_else(|| UnknownWord(T::ALL.iter().map(|it| it.0).collect()))
 }
 
-/// For `deserialize_with`: a word that is absent if its text is empty.
+/// For `deserialize_with`: deserializes a string enum, and treats the empty string as `None`.
 pub(crate) fn optional_word<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     D: serde::Deserializer<'de>,

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use std::cell::RefCell;
 use std::fmt;
 
-/// Most unknown fields that are reported for one document.
+/// The maximum number of unknown fields that are reported for one document.
 const UNKNOWN_MAX: usize = 32;
 /// Maximum characters in a reported field path, since the sender controls its length.
 const PATH_CHARS_MAX: usize = 200;
@@ -26,7 +26,7 @@ pub struct Decoded<T> {
     pub unknown: Vec<String>,
 }
 
-/// A document does not fit its type.
+/// The error for a JSON document that does not match the expected type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid `{}`: {reason}", path.as_deref().unwrap_or("body"))]
 pub struct DecodeError {
@@ -46,7 +46,7 @@ pub fn decode<T: DeserializeOwned>(document: Value) -> Result<Decoded<T>, Decode
     Ok(Decoded { value, unknown: unknown.into_inner() })
 }
 
-/// Whether this is what Go writes for a field that is not set.
+/// Whether `value` is a zero value, which Go writes for a field that is not set.
 pub fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -63,7 +63,7 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// `None` for an empty value, where Go has a nil list or map and writes `null`.
+/// Returns `None` for an empty value, to match Go, which writes `null` for a nil list or map.
 pub fn non_empty<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }

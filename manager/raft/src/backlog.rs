@@ -26,8 +26,8 @@ struct Transfers {
     last_arrival: Option<Instant>,
 }
 
-/// One request of the backlog. It is dropped with its stream, so a dead member does not make the
-/// leader wait longer.
+/// A guard for one large request in transit. It is dropped with its stream, so a dead member does
+/// not extend the leader's timeouts.
 pub(crate) struct Transfer(Backlog);
 
 impl Backlog {

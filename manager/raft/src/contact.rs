@@ -25,7 +25,7 @@ pub(crate) struct Contacts {
     silent: Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>,
     /// When a leader's message was last accepted.
     followed_at: Arc<Mutex<Option<Instant>>>,
-    /// When a part of a long message of the leader last arrived.
+    /// When a part of a long message from the leader last arrived.
     part_arrived_at: Arc<Mutex<Option<Instant>>>,
     acknowledged: Arc<Mutex<BTreeMap<RaftNodeId, Acknowledged>>>,
     pub(crate) backlog: Backlog,

@@ -116,9 +116,9 @@ impl RaftKey {
                 .map(|key| Self(Redacted(key)))
                 .map_err(|_| damaged(format!("{} bytes instead of {KEY_BYTES}", key.len()))),
             [KEY_FORMAT, kind, ..] if is_longer => {
-                Err(newer(format!("protection {kind} is not known")))
+                Err(newer(format!("unknown protection type {kind}")))
             }
-            [format, ..] if is_longer => Err(newer(format!("format {format} is not known"))),
+            [format, ..] if is_longer => Err(newer(format!("unknown format {format}"))),
             _ => Err(damaged("it has no header".to_owned())),
         }
     }
@@ -285,7 +285,7 @@ mod tests {
         assert!(!error.is_damage());
         assert_eq!(
             error.to_string(),
-            "`k` is not a Raft key that this binary can read: protection 9 is not known"
+            "`k` is not a Raft key that this binary can read: unknown protection type 9"
         );
     }
 

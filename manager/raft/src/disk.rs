@@ -13,7 +13,8 @@ use std::time::Duration;
 /// Bytes written at once when a file is filled with zeros.
 const ZERO_CHUNK_BYTES: usize = 1 << 20;
 
-/// Where Raft's files live. All calls block; nothing is durable before the matching sync.
+/// The storage for Raft's files. All calls block, and nothing is durable until the corresponding
+/// sync.
 pub trait Disk: Send + Sync + 'static {
     /// Makes a directory and its parents, mode 0700.
     ///
@@ -151,7 +152,7 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Deletes a file that could not be finished: on a full disk it would use the space that the next
+/// Deletes a partially written file, because on a full disk it would occupy the space that the next
 /// attempt needs.
 pub(crate) fn remove_unfinished(disk: &dyn Disk, path: &Path) {
     if let Err(err) = disk.remove(path)
@@ -206,7 +207,7 @@ impl Disk for RealDisk {
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(path)? {
-            // A name that is not UTF-8 is not one of ours.
+            // Skip names that are not UTF-8, since Raft never creates such files.
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }

@@ -17,7 +17,7 @@ pub struct Envelope(pub &'static [u8; 8]);
 /// Why an envelope can't be decrypted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    #[error("it is another kind of file, or from a newer version")]
+    #[error("it is a different type of file, or was written by a newer version")]
     Format,
     #[error("invalid key provided")]
     WrongKey,

@@ -21,8 +21,8 @@ pub enum LogError {
         #[source]
         err: io::Error,
     },
-    /// Acknowledged entries may be lost, so nothing is repaired here: the manager must join as a
-    /// new member.
+    /// The file is corrupt. Acknowledged entries may be lost, so it is not repaired: the manager
+    /// must rejoin as a new member.
     #[error("`{path}` is damaged at byte {offset}: {reason}")]
     Damaged {
         path: PathBuf,
@@ -58,7 +58,7 @@ pub enum LogError {
     )]
     Incomplete { path: PathBuf, index: u64 },
     /// Records that were synced are gone from the end of the log.
-    #[error("the log has lost its last records, as `{path}` shows")]
+    #[error("the log has lost its last records, according to `{path}`")]
     Shortened { path: PathBuf },
     /// Another manager has shown that the log has lost entries which this manager had acknowledged.
     #[error("the log in `{path}` has lost entries that this manager had acknowledged")]

@@ -16,7 +16,8 @@ const NOTES_MAX: usize = 256;
 /// Compares what the leader has committed with what this member has applied.
 #[derive(Default)]
 pub(crate) struct Freshness {
-    /// When the leader reported which index as committed, oldest first.
+    /// The commit indexes that the leader has reported, each with the time of its report, oldest
+    /// first.
     notes: VecDeque<(Instant, u64)>,
 }
 
@@ -31,7 +32,8 @@ impl Freshness {
         self.notes.push_back((now, committed));
     }
 
-    /// The last known time at which the leader had committed nothing beyond the index `applied`.
+    /// Returns the last known time at which a store that has applied index `applied` was up to date
+    /// with the leader's commit index.
     pub(crate) fn current_at(&self, applied: u64) -> Option<Instant> {
         self.notes.iter().rfind(|(_, committed)| *committed <= applied).map(|(at, _)| *at)
     }

@@ -354,12 +354,13 @@ impl RaftHandle {
             if let Err(err) = inner.raft.shutdown().await {
                 tracing::warn!(%err, "Raft stopped with an error");
             }
-            // Taken, so that a second call does not wait for a signal that was already delivered.
+            // Take the receiver, so that a second call does not wait for a signal that was already
+            // delivered.
             let ended = inner.writer_ended.lock().await.take();
             if let Some(ended) = ended
                 && timeout(HAND_OVER_MAX, ended).await.is_err()
             {
-                tracing::debug!("the log writer still has work from streams that are being closed");
+                tracing::debug!("the log writer is still busy with streams that are being closed");
             }
         })
     }
@@ -463,7 +464,8 @@ impl RaftHandle {
                         agreed: FEATURE_LEVEL,
                     });
                 }
-                // A member that can't read the following entries must stop here, not later.
+                // Mark this entry with the raised level, so that a member that can't read the
+                // following entries stops at this entry, not later.
                 level = level.max(*raised);
             }
         }
@@ -595,7 +597,7 @@ impl RaftHandle {
         }
     }
 
-    /// The managers that do not answer, as far as this one knows.
+    /// Returns the voters that this member considers unreachable.
     fn silent(&self, metrics: &RaftMetrics<TypeConfig>) -> Vec<RaftNodeId> {
         let voters = metrics.membership_config.voter_ids();
         voters.filter(|id| !self.is_reachable(metrics, *id)).collect()
@@ -610,9 +612,9 @@ impl RaftHandle {
             .map(|peer| format!("`{}` at {}", peer.node_id, peer.addr))
             .collect();
         if silent.is_empty() {
-            return format!("too few of the {voters} managers have answered yet");
+            return format!("too few of the {voters} managers have responded so far");
         }
-        format!("{} of {voters} managers do not answer: {}", silent.len(), silent.join(", "))
+        format!("{} of {voters} managers do not respond: {}", silent.len(), silent.join(", "))
     }
 
     /// Returns sync statistics for the log's disk.
@@ -626,7 +628,7 @@ impl RaftHandle {
         self.inner.stop.restart()
     }
 
-    /// Whether a member answers, as far as this one knows.
+    /// Whether this member considers another member reachable.
     pub(crate) fn is_reachable(&self, metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> bool {
         if id == metrics.id {
             return true;

@@ -20,12 +20,13 @@ pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 256;
 /// disk or a distant member adds to a write.
 pub(crate) const GATHERING_MAX: Duration = Duration::from_millis(2);
 
-/// Bytes of commands at which an entry is full; one command may be larger.
+/// The size of commands, in bytes, at which an entry counts as full. A single command may be
+/// larger.
 const ENTRY_BYTES_TARGET: usize = 256 << 10;
 
 /// A proposal that waits for its outcome.
 pub(crate) struct Waiting {
-    /// Feature level that it needs.
+    /// The feature level that the proposal requires.
     pub(crate) level: u32,
     pub(crate) command: Vec<u8>,
     /// Sends the outcome to the waiting caller. If it is dropped, the outcome will never be known.

@@ -48,7 +48,7 @@ impl LogImage {
         self.entries.push_back(entry);
     }
 
-    /// Drops entries behind `last`.
+    /// Drops the entries after `last`.
     pub(crate) fn truncate_after(&mut self, last: Option<&LogId>) {
         let keep_to = last.map_or(0, |id| id.index + 1);
         while self.entries.back().is_some_and(|entry| entry.log_id.index >= keep_to) {
@@ -170,7 +170,7 @@ fn command_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// State that a new segment starts with, kept beside the writer.
+/// The state that is written at the start of each new segment. It is kept alongside the writer.
 #[derive(Debug, Clone, Copy, Default)]
 struct SegmentPreamble {
     vote: Option<Vote>,
@@ -305,7 +305,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes the log's position in the file `progress`. Call it only when everything written is
+    /// Records the log's position in the file `progress`. Call it only when everything written is
     /// durable.
     fn note_progress(&mut self) {
         let extent = self.writer.extent();
@@ -352,8 +352,8 @@ impl Journal {
     }
 }
 
-/// Fails unless `directory` has a segment or a snapshot. It is for a member that has run before,
-/// since an empty directory opens as an empty log.
+/// Fails unless `directory` has a segment or a snapshot. Call it for a member that has run before,
+/// because an empty directory would otherwise open as an empty log.
 pub fn require_log(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let names = match disk.list(directory) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -404,7 +404,7 @@ struct ReadSegment {
 }
 
 impl ReadSegment {
-    /// Where its last complete record ends.
+    /// Returns the offset at which the segment's last complete record ends.
     fn end(&self) -> u64 {
         let frame = self.content.last_frame.as_ref();
         frame.map_or(0, |frame| frame.end)

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How often the size of the log is looked at while it grows.
+/// How often the size of the log is checked while it is growing.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The longest time between two checks of Raft's state. It is polled because settings and the cause
 /// of a stop change without a signal.
@@ -220,7 +220,7 @@ impl Watcher {
         if due {
             *asked = Some(RequestedSnapshot { index: applied, at: Instant::now() });
             if let Err(err) = self.raft.trigger().snapshot().await {
-                tracing::debug!(%err, "no snapshot: Raft has stopped");
+                tracing::debug!(%err, "skipping the snapshot: Raft has stopped");
             }
         }
     }
@@ -241,7 +241,7 @@ impl Watcher {
             && asked.replace(upto) != Some(upto)
             && let Err(err) = self.raft.trigger().purge_log(upto).await
         {
-            tracing::debug!(%err, "no purge of the log: Raft has stopped");
+            tracing::debug!(%err, "skipping the log purge: Raft has stopped");
         }
     }
 }

@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long one attempt waits for a new member to catch up. It is short, because other changes wait
-/// for it. The learner goes on receiving the log until the next attempt.
+/// How long one attempt waits for a new member to catch up. It is short, because it blocks other
+/// membership changes. The learner keeps receiving the log until the next attempt.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for another member to take over leadership.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
@@ -146,7 +146,9 @@ impl RaftHandle {
             Ok(ready) => ready.map(drop).map_err(|_| self.shut_down()),
             Err(_) if has_log(&self.metrics()) => Err(ProposeError::Membership {
                 reason: format!(
-                    "node `{}` at {} does not answer within {} ms, so it gets no vote: if it is that far away, demote it, or run `shoal swarm update --election-tick 30` and restart each manager",
+                    "node `{}` at {} does not respond within {} ms, so it can't become a voter; \
+                     if its network latency is that high, demote it, or run `shoal swarm update \
+                     --election-tick 30` and restart each manager",
                     peer.node_id,
                     peer.addr,
                     round_trip_max.as_millis()
@@ -194,7 +196,8 @@ impl RaftHandle {
         }
         Err(ProposeError::Membership {
             reason: format!(
-                "without it {} managers would remain, of which {reachable} answer and {needed} are needed: {}",
+                "without this manager, {} managers would remain; {reachable} of them are \
+                 reachable, but quorum needs {needed}: {}",
                 rest.len(),
                 self.quorum_reason(metrics)
             ),
@@ -226,14 +229,14 @@ impl RaftHandle {
             Ok(Err(_)) => Err(self.shut_down()),
             Err(_) => Err(ProposeError::Membership {
                 reason: format!(
-                    "member {to} did not take over within {} s",
+                    "Raft member {to} did not take over leadership within {} s",
                     TRANSFER_MAX.as_secs()
                 ),
             }),
         }
     }
 
-    /// The reachable voter whose log is furthest along.
+    /// Returns the reachable voter with the most up-to-date log.
     fn furthest(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<RaftNodeId> {
         let replication = metrics.replication.as_ref()?;
         metrics

@@ -66,13 +66,13 @@ impl AddressBook {
         self.0.lock().len()
     }
 
-    /// Where a member is.
+    /// Returns the current address of a member.
     pub(crate) fn get(&self, id: RaftNodeId) -> Option<ManagerPeer> {
         self.0.lock().get(&id).cloned()
     }
 }
 
-/// Makes a client per member.
+/// Creates one client for each member.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) own_id: RaftNodeId,
@@ -116,7 +116,7 @@ fn unreachable(reason: impl ToString) -> RpcFailure {
 }
 
 fn timed_out(what: &str, limit: Duration) -> RpcFailure {
-    unreachable(format!("no answer to {what} within {} ms", limit.as_millis()))
+    unreachable(format!("no response to {what} within {} ms", limit.as_millis()))
 }
 
 impl PeerClient {
@@ -170,7 +170,8 @@ impl PeerClient {
         let (result, stream) =
             answer.inspect_err(|err| self.network.contacts.failed(self.target, err))?;
         self.network.contacts.answered(self.target);
-        // The member ends the stream after a refusal.
+        // Keep the stream for reuse only on success, because the member closes it after rejecting a
+        // request.
         self.idle = stream.filter(|_| result.is_ok());
         self.screen(result, rpc.vote, sent).await
     }
@@ -196,7 +197,7 @@ impl PeerClient {
             {
                 self.unary::<(), ()>(Method::RaftLogLost, &()).await?;
                 tracing::warn!(node_id = %self.made_with.node_id, "a manager has lost entries that it had acknowledged");
-                return Err(unreachable("the member's log has gone back"));
+                return Err(unreachable("the Raft member's log has lost entries"));
             }
             Ok(None) | Err(_) => {}
         }
@@ -229,7 +230,8 @@ impl PeerClient {
             if answer.is_some() {
                 self.network.contacts.answered(self.target);
             }
-            answer.ok_or_else(|| unreachable("the member closed the stream without an answer"))
+            answer
+                .ok_or_else(|| unreachable("the Raft member closed the stream without a response"))
         };
         let limit = self.network.timing.answer_deadline();
         timeout(limit, exchange).await.map_err(|_| timed_out("a call", limit))?
@@ -284,7 +286,7 @@ impl PeerClient {
         }
         let reply: SnapshotReply =
             receiver.recv().await.map_err(unreachable)?.ok_or_else(|| {
-                unreachable("the member closed the stream before the snapshot was installed")
+                unreachable("the Raft member closed the stream before the snapshot was installed")
             })?;
         reply.map(Vote::from).map_err(unreachable)
     }
@@ -301,7 +303,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let input = Box::pin(stream::once(async { rpc }));
         let mut answers = self.stream_append(input, option).await?;
         let answer = answers.next().await;
-        answer.ok_or_else(|| unreachable("the member closed the stream without an answer"))?
+        answer.ok_or_else(|| unreachable("the Raft member closed the stream without a response"))?
     }
 
     fn stream_append<'s, S>(
@@ -409,7 +411,8 @@ struct Sent {
     /// The bytes of the request's commands.
     bytes: usize,
     transfer: Option<Transfer>,
-    /// The responses owed to earlier requests that were held back and replaced by this one.
+    /// The responses that must still be returned for earlier requests, which were held back and
+    /// merged into this one.
     covered: Vec<Option<LogId>>,
 }
 
@@ -418,7 +421,7 @@ struct Held {
     request: AppendEntriesRequest<TypeConfig>,
     /// The time at which the request is sent at the latest.
     until: Instant,
-    /// The answers that the earlier requests, which this one replaced, would have received.
+    /// The responses to return for earlier held-back requests, which were merged into this one.
     covered: Vec<Option<LogId>>,
 }
 
@@ -511,8 +514,8 @@ where
         self.limit + travel_time(bytes * shares)
     }
 
-    /// Sends a request, or holds it back if it only carries the commit index, which the next one
-    /// carries too.
+    /// Sends a request, or holds it back if it carries only the commit index, since the next
+    /// request will carry that index too.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcFailure> {
         let mut covered = Vec::new();
         let mut until = Instant::now() + COMMIT_NEWS_DELAY;
@@ -610,7 +613,7 @@ fn append_result(reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcFail
         }
         AppendReply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
         AppendReply::Stopped(reason) => {
-            Err(unreachable(format!("the member has stopped: {reason}")))
+            Err(unreachable(format!("the Raft member has stopped: {reason}")))
         }
     }
 }
@@ -627,7 +630,7 @@ async fn at(time: Option<Instant>) {
 }
 
 async fn receive(stream: &mut Option<(RpcSender, RpcReceiver)>) -> Result<AppendReply, RpcFailure> {
-    let closed = || unreachable("the member closed the stream");
+    let closed = || unreachable("the Raft member closed the stream");
     let (_, receiver) = stream.as_mut().ok_or_else(closed)?;
     let reply = receiver.recv().await.map_err(unreachable)?;
     reply.ok_or_else(closed)

@@ -68,7 +68,8 @@ pub(crate) fn check(
     let Some(found) = found.filter(|found| found.segment >= noted.segment) else {
         return Err(LogError::Missing { path: directory.join(segment::file_name(noted.segment)) });
     };
-    // A restart may rewrite the last segment with a new salt and fewer frames, and later frames may
+    // Compare positions only if the salt matches, because a restart may rewrite the last segment
+    // with a new salt and fewer frames. Compare the frame count first, because later frames may
     // remove entries.
     let is_short = found.extent.salt == noted.extent.salt
         && (found.extent.frames, found.next_index) < (noted.extent.frames, noted.next_index);
@@ -97,7 +98,7 @@ impl ProgressFile {
         Self(sound.map_or_else(|| disk.create(&path, 0), Ok).inspect_err(warn).ok())
     }
 
-    /// Notes a position up to which the log is durable.
+    /// Records a position up to which the log is durable.
     pub(crate) fn note(&mut self, position: &Position) {
         self.attempt(|file| file.write_at(0, &position.encode()));
     }
@@ -116,5 +117,6 @@ impl ProgressFile {
 }
 
 fn warn(err: &io::Error) {
-    tracing::warn!(%err, "the progress of the Raft log is not noted until the next start");
+    tracing::warn!(%err, "failed to record the progress of the Raft log; recording is off until \
+         the next start");
 }

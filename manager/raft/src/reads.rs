@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 pub(crate) struct ReadRounds {
     /// Rounds that were begun.
     begun: AtomicU64,
-    /// The last round that was finished. Held while a round is under way.
+    /// The last finished round. The lock is held while a round is in progress.
     finished: Mutex<Finished>,
 }
 
@@ -61,7 +61,7 @@ mod tests {
     use std::sync::Arc;
     use tokio::sync::Semaphore;
 
-    /// Rounds that end when the test lets them.
+    /// A test helper whose read rounds finish only when the test adds a permit to `gate`.
     #[derive(Clone)]
     struct Rounds {
         shared: Arc<ReadRounds>,
@@ -93,7 +93,8 @@ mod tests {
         let rounds = Rounds::new();
         let mut first = Box::pin(rounds.read());
         assert!(first.as_mut().now_or_never().is_none());
-        // The first round is under way when these come.
+        // These readers arrive while the first round is in progress, so they must wait for a second
+        // round.
         let mut later = Box::pin(join_all((0..10).map(|_| rounds.read())));
         assert!(later.as_mut().now_or_never().is_none());
         rounds.gate.add_permits(1);

@@ -40,7 +40,7 @@ pub struct Roster {
     doubt: Notify,
 }
 
-/// What is known from other sources than this member's log.
+/// Membership information from sources other than this member's log.
 #[derive(Default)]
 struct ExternalKnowledge {
     /// The node's list of managers.
@@ -139,9 +139,9 @@ impl Roster {
             if !is_answered && warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
                 warned_at = Some(Instant::now());
                 tracing::warn!(
-                    "refusing an unknown manager, because no known one answers to confirm it: if the \
-                     managers were replaced while this node was away, run `shoal join --token none \
-                     ADDRESS` here, with the address of a present one"
+                    "refusing an unknown manager, because no known manager responds to confirm \
+                     it; if the managers were replaced while this node was offline, run `shoal \
+                     join --token none ADDRESS` on this node with the address of a current manager"
                 );
             }
             tokio::time::sleep(ASK_PAUSE).await;

@@ -1,5 +1,5 @@
-//! Where Raft runs: in production on one thread of its own with real-time priority, in simulation
-//! on the caller's runtime.
+//! The runtime that Raft runs on: a dedicated thread with real-time priority in production, and the
+//! caller's runtime in simulation.
 //!
 //! Elections depend on timers of tens of milliseconds. On a machine with busy CPUs, an ordinary
 //! thread can be scheduled hundreds of milliseconds late, which would make a healthy leader look
@@ -115,7 +115,7 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    /// An executor for the runtime that this is called on.
+    /// Creates an executor that uses the current runtime as the caller's runtime.
     pub(crate) fn new(placement: Placement, seed: u64) -> Self {
         Self { placement, caller: Handle::current(), seed: Arc::new(AtomicU64::new(seed)) }
     }
@@ -128,7 +128,7 @@ impl Executor {
         }
     }
 
-    /// Runs a future where Raft runs.
+    /// Spawns a future on the runtime that Raft runs on.
     pub(crate) fn spawn<F>(&self, future: F) -> shoal_spawn::JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -183,7 +183,8 @@ fn enter_realtime(name: &'static str, set_priority: SetPriority) {
         tracing::warn!(
             thread = name,
             %err,
-            "no real-time priority for Raft: under load, unnecessary elections may occur"
+            "Raft is running without real-time priority: unnecessary elections may occur under \
+             load"
         );
     }
 }

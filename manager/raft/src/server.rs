@@ -45,7 +45,7 @@ pub(crate) enum ServeError {
     /// A received snapshot can't be stored.
     #[error("failed to store a received snapshot")]
     Store(#[source] io::Error),
-    /// A received membership makes no sense.
+    /// A received membership is invalid.
     #[error(transparent)]
     Membership(#[from] InvalidMembership),
     #[error("Raft has stopped: {0}")]
@@ -110,14 +110,17 @@ impl Server {
         Ok(sender.finish().await?)
     }
 
-    /// A member that has lost an entry may have lost a vote too, so it stops permanently.
+    /// Stops this member permanently, because a member that has lost an entry may have lost a vote
+    /// too.
     pub(crate) async fn abandon_log(&self) -> Result<(), ServeError> {
         let files = self.files.clone();
         let note = move || progress::note_loss(&*files.disk, &files.directory);
         let loss = LogError::Forgetful { path: self.files.directory.clone() };
         match self.files.executor.heavy(note).await {
             Ok(()) => self.stop.set_log_lost(loss.to_string()),
-            Err(err) => self.stop.set_failed_write(&format!("{loss}, and a note of that"), &err),
+            Err(err) => {
+                self.stop.set_failed_write(&format!("{loss}, and the record of that loss"), &err)
+            }
         }
         self.raft.shutdown().await.map_err(|err| ServeError::Stopped(err.to_string()))
     }
@@ -168,7 +171,7 @@ impl Server {
         Ok(())
     }
 
-    /// Notes how far the log is committed, unless the sender is known to have been replaced.
+    /// Records the sender's commit index, unless the sender is known to be a deposed leader.
     fn note_committed(&self, request: &AppendEntriesRequest<TypeConfig>) {
         let vote = self.raft.metrics().borrow_watched().vote;
         if let Some(committed) = request.leader_commit.filter(|_| request.vote >= vote) {

@@ -49,7 +49,7 @@ impl SlowSyncs {
         started.map(drop).map_err(|err| StartError::Thread { name, err })
     }
 
-    /// Runs `sync`, and notes how long it takes.
+    /// Runs `sync`, and records how long it takes.
     pub(crate) fn measure<T>(&self, sync: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         self.lock().began = Some(began);

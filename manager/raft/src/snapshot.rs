@@ -32,7 +32,7 @@ const PURPOSE: &[u8] = b"shoal raft snapshot";
 const KIND_META: u8 = 1;
 const KIND_PAGE: u8 = 2;
 const KIND_END: u8 = 3;
-/// Parts are written out when this many bytes have gathered.
+/// Buffered parts are written to the file once they reach this many bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// A counter that makes temporary file names unique, since one snapshot may be built while another

@@ -67,7 +67,8 @@ impl Files {
         }
     }
 
-    /// Size of the last snapshot that was made or received since the start; zero before.
+    /// Returns the size of the last snapshot that was built or received since startup, or zero if
+    /// there was none.
     pub(crate) fn snapshot_bytes(&self) -> usize {
         self.snapshot_bytes.load(Ordering::Relaxed)
     }
@@ -130,11 +131,11 @@ pub enum UnreadableLog {
     TooNew { index: u64, level: u32 },
     #[error("entry {index} can't be decoded: {}", chain(.err))]
     Damaged { index: u64, err: codec::CodecError },
-    #[error("it is installing a snapshot: try again")]
+    #[error("this manager is installing a Raft snapshot: try again")]
     Installing,
 }
 
-/// The commands of an entry.
+/// Decodes the commands of an entry.
 pub(crate) fn decode_commands(
     index: u64,
     proposal: &Proposal,
@@ -173,7 +174,7 @@ impl Applier {
         Ok(applier)
     }
 
-    /// The last entry that the store has.
+    /// Returns the id of the last entry that was applied to the store.
     pub(crate) const fn applied(&self) -> Option<LogId> {
         self.applied
     }
@@ -259,10 +260,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
             .files
             .executor
             .heavy(move || {
-                let content = files
-                    .read(&path)
-                    .map_err(|err| io::Error::other(chain(&err)))?
-                    .ok_or_else(|| io::Error::other("the received snapshot is gone"))?;
+                let content =
+                    files.read(&path).map_err(|err| io::Error::other(chain(&err)))?.ok_or_else(
+                        || io::Error::other("the received Raft snapshot no longer exists"),
+                    )?;
                 let state =
                     decode_state(&content.pages).map_err(|err| io::Error::other(chain(&err)))?;
                 if path != snapshot::current_path(&files.directory) {
@@ -297,7 +298,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
         // A leader reads its snapshot in order to send it to a member that has no log, so this is a
         // bad time for the cluster to lose the leader. It therefore rebuilds a damaged snapshot
         // instead of stopping.
-        tracing::error!(err = chain(&damage), "writing the snapshot anew; the disk may be failing");
+        tracing::error!(
+            err = chain(&damage),
+            "rebuilding a damaged Raft snapshot; the disk may be failing"
+        );
         self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }
 }

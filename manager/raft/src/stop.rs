@@ -1,4 +1,5 @@
-//! Why a manager has left its role for good, recorded once by the first component to notice.
+//! The reason why a manager has permanently left its role, recorded once by the first component to
+//! notice.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ impl StopCause {
         cause.get_or_insert(Cause { reason, restart });
     }
 
-    /// `None` while Raft runs, and if it must stay stopped.
+    /// Returns the reason to restart Raft. Returns `None` while Raft is running, or if it must stay
+    /// stopped.
     pub(crate) fn restart(&self) -> Option<Restart> {
         self.0.lock().as_ref()?.restart
     }

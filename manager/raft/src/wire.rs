@@ -268,7 +268,7 @@ pub(crate) enum AppendReply {
     Conflict(WireLogId),
     /// There is a newer leader or candidate.
     HigherVote(WireVote),
-    /// This manager can't go on.
+    /// This manager has stopped. The string gives the reason.
     Stopped(String),
 }
 

@@ -86,7 +86,7 @@ impl WriterHandle {
         Ok((Self { jobs, syncs }, end))
     }
 
-    /// Hands a job over.
+    /// Queues a job for the writer.
     pub(crate) async fn send(&self, job: Job) -> io::Result<()> {
         self.jobs.send(job).await.map_err(|_| stopped())
     }
@@ -109,7 +109,7 @@ impl Writer {
         let mut batch = Vec::new();
         while let Some(first) = queue.blocking_recv() {
             fill(&mut batch, first, &mut queue);
-            // A stalled disk may block the write as well as the sync.
+            // Time the write together with the sync, because a stalled disk may block either.
             let result = syncs.measure(|| self.write(&batch).and_then(|()| self.journal.sync()));
             self.notify(&mut batch, result);
         }

@@ -21,8 +21,8 @@ pub fn node(state: &State, node: &Node) -> String {
     if is_plain(&name) && is_unique { name } else { node.id.to_string() }
 }
 
-/// A volume's name is unique only on its node, so it is written as `NAME@NODE` if other volumes
-/// share the name.
+/// Formats a volume as a command argument. A volume's name is unique only on its node, so it is
+/// written as `NAME@NODE` if other volumes share the name.
 pub fn volume(state: &State, volume: &Volume) -> String {
     let name = &volume.name;
     if !is_plain(name) {

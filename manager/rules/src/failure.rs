@@ -141,7 +141,7 @@ pub fn level_refusal(state: &State, what: &str, level: u32) -> RpcError {
     RpcError::new(ErrorCode::FailedPrecondition, message)
 }
 
-/// The failure of a request that comes before the cluster's first entry.
+/// Returns the failure for a request that arrives before the cluster's first log entry.
 pub fn no_cluster() -> Failure {
     Failure::new(
         ErrorCode::Unavailable,

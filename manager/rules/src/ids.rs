@@ -6,7 +6,7 @@ pub trait IdSource: Send + Sync + 'static {
     /// Returns 128 random bits.
     fn bits(&self) -> u128;
 
-    /// The secret half of a join token: 128 bits as 25 digits of base 36.
+    /// Generates the secret half of a join token: 128 bits as 25 base-36 digits.
     fn secret(&self) -> shoal_model::cluster::Redacted<String> {
         shoal_transport::JoinToken::secret_from_bits(self.bits())
     }

@@ -46,7 +46,7 @@ pub struct Problem<'a> {
     /// The condition that reports the cause. If there is none, or the reader can't see it, this is
     /// the most important effect.
     pub cause: &'a Condition,
-    /// The most important first.
+    /// The conditions that follow from the cause, the most important first.
     pub effects: Vec<&'a Condition>,
 }
 
@@ -74,7 +74,8 @@ impl<'a> Problem<'a> {
     /// a dead machine, so in that case the next step is to restore the most important service that
     /// is waiting for the machine, or the routes.
     pub fn next_step(&self) -> &'a Condition {
-        // A critical `node_down` means that a manager has only moved, not that its machine is dead.
+        // If `node_down` is critical, a manager has only moved, so its machine doesn't count as
+        // dead.
         let is_dead = matches!(self.cause.cause, Some(Cause::NodeDown(_)))
             && (self.cause.kind, self.cause.severity) != (Kind::NodeDown, Severity::Critical);
         let waiting = [Kind::ReplicasMissing, Kind::DnsRecordStale].into_iter().find_map(|kind| {
@@ -92,7 +93,8 @@ pub fn group<'a>(
 ) -> Vec<Problem<'a>> {
     let mut all = Vec::from_iter(conditions);
     all.sort_by_cached_key(|it| {
-        // Only the user can change DNS records, so they must not fall off the end of a list.
+        // List stale DNS records first, so that they are not cut off the end of a list: only the
+        // user can change them.
         let place =
             (it.kind != Kind::DnsRecordStale, !has_data(state, it), place_in_chain(it), it.kind);
         // Nothing else can be fixed without a quorum.

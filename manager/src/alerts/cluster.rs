@@ -42,7 +42,8 @@ impl Reconciler for ClusterAlerts {
         for (Receiver { id, meta, spec, .. }, outbox) in round.changed {
             let next = Receiver { id: *id, meta: *meta, spec: spec.clone(), outbox };
             pass.actions.push(StoreAction::Update(Object::Receiver(Box::new(next))));
-            // The write itself causes the next pass, unless the store refuses it.
+            // A successful write triggers the next pass. This timer is for the case that the store
+            // rejects the write.
             pass.wake_after(RETRY_PERIOD);
         }
         pass

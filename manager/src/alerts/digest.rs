@@ -27,7 +27,7 @@ pub(super) struct Background<'a> {
     pub(super) announced: &'a [Condition],
 }
 
-/// What a message says about one problem. Its lines are not escaped yet.
+/// The part of a message that describes one problem. Its lines are not escaped yet.
 pub(super) struct Entry {
     /// The kind of the condition that causes the problem.
     pub(super) kind: ConditionKind,

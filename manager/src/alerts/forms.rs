@@ -1,4 +1,4 @@
-//! A message as each kind of receiver expects it. Pure.
+//! Formats a message for each kind of receiver. Pure.
 //!
 //! Names, reasons, log excerpts, releases and commands are untrusted input. They never go into a
 //! header, and a chat gets them only inside a single code block that they can't close.
@@ -262,7 +262,7 @@ struct Labels<'a> {
 struct Annotations<'a> {
     summary: &'a str,
     description: &'static str,
-    /// Alertmanager drops it if it is empty.
+    /// The log excerpt. Alertmanager drops this field if it is empty.
     quote: Quote,
     command: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -31,7 +31,7 @@ pub(super) const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// Alertmanager forgets its alerts when it restarts, and expects its clients to repeat them.
 const ALERTMANAGER_PERIOD: Duration = Duration::from_secs(60);
 
-/// How a request has ended. The id is that of the queue's message, if it carried one.
+/// The result of a request, with the id of the queued message if the request carried one.
 type Outcome = (Option<MessageId>, Result<(), SendError>);
 
 /// On whose behalf a notifier sends.
@@ -72,7 +72,7 @@ pub(super) struct Round<'a> {
     /// The outboxes that must be stored. Their receivers get no request until a later pass finds
     /// them stored.
     pub(super) changed: Vec<(&'a Receiver, Outbox)>,
-    /// The time until more is due, even if nothing changes.
+    /// The time until the next pass is needed, even if nothing changes.
     pub(super) wake_after: Option<Duration>,
 }
 
@@ -96,14 +96,14 @@ impl Notifier {
         match &outcome.1 {
             Ok(()) => {
                 if delivery.failures > 0 {
-                    info!(%receiver_id, "a receiver accepts its alerts again");
+                    info!(%receiver_id, "an alert receiver is accepting alerts again");
                 }
                 delivery.failures = 0;
                 delivery.retry_at = None;
             }
             Err(err) => {
                 if delivery.failures == 0 {
-                    warn!(%receiver_id, %err, "a receiver does not accept its alerts");
+                    warn!(%receiver_id, %err, "an alert receiver is not accepting alerts");
                 }
                 let pause = BACKOFF.pause_after(delivery.failures.saturating_add(1));
                 let asked = err.retry_after().unwrap_or_default().min(WAIT_MAX);

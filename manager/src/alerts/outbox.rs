@@ -34,7 +34,7 @@ pub(super) struct Inputs<'a> {
     pub(super) conditions: BTreeMap<Key, &'a Condition>,
     pub(super) silences: Vec<&'a Silence>,
     pub(super) sightings: &'a Sightings,
-    /// By the wall clock.
+    /// The current wall clock time.
     pub(super) now: Timestamp,
 }
 
@@ -59,7 +59,8 @@ pub(super) fn compose(
     if !first.max(pause).is_zero() {
         return Some(first.max(pause));
     }
-    // Effects follow their cause by a few seconds, and belong in its message.
+    // Include changes that are due soon, so that effects, which follow their cause by a few
+    // seconds, are sent in the same message.
     changes.retain(|change| change.due_in <= spec.period / 2 && !change.is_silenced);
     changes.sort_by_key(|change| {
         let is_end = matches!(change.transition, Transition::Ended { .. });
@@ -128,7 +129,8 @@ struct Change<'a> {
 impl Change<'_> {
     fn alert(&self, state: &State) -> Alert {
         let condition = match self.transition {
-            // A receiver gets the whole texts, and the outbox has to fit into one Raft entry.
+            // Drop the details: a receiver gets the full texts anyway, and the outbox has to fit
+            // into one Raft entry.
             Transition::Began | Transition::Worsened { .. } => {
                 self.condition.clone().without_details()
             }

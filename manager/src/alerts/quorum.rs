@@ -99,10 +99,12 @@ impl QuorumAlerts {
         let view = self.context.store.view();
         let lost = self.context.lost_quorum.borrow().clone();
         if lost.is_some() {
-            // After a restart without a quorum, the store lacks the last entries of the log.
+            // Prefer Raft's newest state, because after a restart without a quorum the store lacks
+            // the last log entries.
             return Some((self.raft.newest_state().map_or(view, Arc::new), lost));
         }
-        // A manager that has just started has not yet found out that the quorum is still lost.
+        // Don't report the quorum as restored before a leader is known. A manager that has just
+        // started has not yet detected that it is still lost.
         let has_announced = self.outboxes.values().any(|outbox| !outbox.announced.is_empty());
         let is_unknown = has_announced && leader(&self.context, self.node_id).is_none();
         (!is_unknown).then_some((view, None))

@@ -30,7 +30,7 @@ const CAUSE_CHARS_MAX: usize = 200;
 pub enum SendError {
     #[error("it answers `{status}`")]
     Status { status: StatusCode, retry_after: Option<Duration> },
-    #[error("it did not answer within {} s", TIMEOUT.as_secs())]
+    #[error("it did not respond within {} s", TIMEOUT.as_secs())]
     Timeout,
     #[error("it can't be reached: {cause}")]
     Connection { cause: String },
@@ -70,7 +70,8 @@ pub(crate) fn send(
     let mut id = state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     id.truncate(CLUSTER_ID_CHARS);
     let sender = spec.cluster.as_deref().map_or(Sender::Id(&id), Sender::Named);
-    // A leader running 0.1.0 may have queued the message with its log excerpts.
+    // Remove the log excerpts here too, because a leader running 0.1.0 may have queued the message
+    // with them.
     let mut message = message.clone();
     for alert in message.alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();

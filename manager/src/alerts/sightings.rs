@@ -32,14 +32,15 @@ pub(super) struct Sightings {
 
 #[derive(Debug, Default)]
 struct Sighting {
-    /// Since when it has had at least each severity. Empty while it is gone.
+    /// For each severity, the time since which the condition has been at least that severe. Empty
+    /// while the condition is resolved.
     reached_at: BTreeMap<Severity, Timestamp>,
     gone_at: Option<Timestamp>,
     returns: u32,
 }
 
 impl Sightings {
-    /// Records that exactly these conditions are there `now`.
+    /// Records that exactly the conditions in `present` are active at `now`.
     pub(super) fn observe(&mut self, present: &BTreeMap<Key, &Condition>, now: Timestamp) {
         let is_first = self.first_at.is_none();
         self.first_at.get_or_insert(now);

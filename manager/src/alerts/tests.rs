@@ -1,4 +1,4 @@
-//! What a receiver is told and when, in each form.
+//! Tests which alerts a receiver gets and when, in each message format.
 
 use super::digest::Background;
 use super::forms::{self, Content, Sender};
@@ -194,7 +194,7 @@ fn a_beginning_has_its_meaning_and_next_step_and_an_end_gives_no_order() {
         String::from_utf8(sent.body).unwrap()
     };
     let (began, ended) = (text(0), text(1));
-    assert!(began.contains(": why\n    No replica stays up, so its work"), "{began}");
+    assert!(began.contains(": why\n    No replica stays up, so users"), "{began}");
     assert!(began.ends_with("\n    Next step: how\n"), "{began}");
     assert_eq!(ended, "RESOLVED after about a minute: service `A` was removed\n");
     let end = &body(Form::Webhook, &run.outbox.queue[1].alerts)["data"]["alerts"][0];
@@ -266,9 +266,9 @@ async fn an_error_names_the_cause_and_no_secret_of_the_url() {
     assert!(text.contains("Connection refused") && !text.contains("hush"), "{text}");
 }
 
-/// `script` says which conditions there are from which second on. Each is a letter, and a capital
-/// one is critical. `expected` has the messages with their seconds: `+` began, `^` worsened, `-`
-/// ended.
+/// `script` lists the conditions that are active from each given second on. Each condition is a
+/// letter, capital if it is critical. `expected` lists the messages with their times in seconds:
+/// `+` began, `^` worsened, `-` ended.
 fn check(script: &str, expected: &str) {
     assert_eq!(Run::default().play(script), expected, "{script}");
 }
@@ -300,7 +300,8 @@ impl Default for Run {
 }
 
 impl Run {
-    /// Makes a pass only where the loop would, so a missing timer shows as a missing message.
+    /// Runs the script, with a pass only when the real loop would make one, so that a missing timer
+    /// shows as a missing message.
     fn play(&mut self, script: &str) -> String {
         let steps = script.split(' ').map(|step| step.split_once(':').unwrap());
         let mut steps =

@@ -32,7 +32,7 @@ pub(super) struct Report {
     pub(super) has_early_load: bool,
 }
 
-/// What the leader knows of a service at one moment.
+/// The inputs of one autoscaling decision for a service.
 pub(super) struct Round<'a> {
     /// The time of the round, by a monotonic clock.
     pub(super) at: Duration,
@@ -40,7 +40,7 @@ pub(super) struct Round<'a> {
     pub(super) spec_version: u64,
     pub(super) resources: &'a ResourceRequirements,
     pub(super) reports: &'a [Report],
-    /// An update is under way, and its load says little about the time after it.
+    /// An update is in progress, so the current load doesn't predict the load after it.
     pub(super) is_updating: bool,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Scale {
     pub(super) reason: String,
 }
 
-/// Remembers what one service has lately needed.
+/// Computes one service's replica count, and remembers the counts that it recently needed.
 pub(super) struct Scaler {
     settings: Autoscale,
     /// The numbers of replicas that were needed within the delay for scaling down, each with its
@@ -67,10 +67,10 @@ pub(super) struct Scaler {
 /// The usage of one resource, and the replica count that it requires.
 struct Demand {
     name: &'static str,
-    /// The mean use, as the nodes have reported it.
+    /// The mean usage that the nodes have reported, in percent.
     percent: u128,
     target_percent: u8,
-    /// The use to aim for in one task.
+    /// The target usage per task.
     target: u128,
     replicas: u64,
 }
@@ -108,7 +108,7 @@ impl Scaler {
         self.is_memory_target_too_low
     }
 
-    /// The change that this round asks for, if any.
+    /// Returns the new replica count that this round requires, if it should change.
     pub(super) fn decide(&mut self, round: &Round<'_>) -> Option<Scale> {
         let (present, Autoscale { min, max, .. }) = (round.replicas, self.settings);
         let [cpu, memory] = demands(&self.settings, round);
@@ -116,8 +116,8 @@ impl Scaler {
         let memory = memory.map(|demand| self.without_futile_rise(demand, round));
         let demand = cpu.into_iter().chain(memory).max_by_key(|demand| demand.replicas);
         let mut need = demand.as_ref().map_or(present, |demand| demand.replicas);
-        // Nothing is known of the time before the first round, so a new leader also waits for the
-        // whole delay.
+        // Don't scale down during an update, or in the first round. A new leader doesn't know the
+        // earlier load, so it also waits for the whole scale-down delay.
         if round.is_updating || self.needs.is_empty() {
             need = need.max(present);
         }
@@ -131,10 +131,10 @@ impl Scaler {
             Some(Demand { name, percent, target_percent, .. }) => {
                 let rest = match self.settings.down_delay() {
                     _ if need > max => {
-                        format!("; {need} would be needed, but the range is {min}-{max}")
+                        format!("; {need} replicas would be needed, but the range is {min}-{max}")
                     }
                     _ if replicas > present => String::new(),
-                    delay => format!("; no more were needed for {} s", delay.as_secs()),
+                    delay => format!("; no more replicas were needed for {} s", delay.as_secs()),
                 };
                 format!("{name} is at {percent}%, and the target is {target_percent}%{rest}")
             }
@@ -149,7 +149,8 @@ impl Scaler {
         let earlier = self.least_memory.filter(|(version, _)| *version == round.spec_version);
         let measured = loads().map(|load| load.memory_bytes);
         let least = measured.chain(earlier.map(|(_, bytes)| bytes)).min().unwrap_or(0);
-        // During an update the tasks of the earlier version are measured too.
+        // Don't remember the minimum during an update, because the measurements then include tasks
+        // of the earlier version.
         self.least_memory = (!round.is_updating).then_some((round.spec_version, least));
         self.is_memory_target_too_low = demand.replicas > round.replicas
             && u128::from(least) > demand.target
@@ -167,7 +168,8 @@ impl Scaler {
     }
 }
 
-/// The demands for the CPU and for memory. There is none without a target, or without measurements.
+/// Returns the demands for CPU and for memory. A demand is `None` if the resource has no target or
+/// no measurements.
 fn demands(settings: &Autoscale, round: &Round<'_>) -> [Option<Demand>; 2] {
     let ResourceRequirements { limits, reservations, .. } = round.resources;
     let first =
@@ -179,7 +181,8 @@ fn demands(settings: &Autoscale, round: &Round<'_>) -> [Option<Demand>; 2] {
     [cpu, memory.and_then(|(target, bytes)| demand(&MEMORY, target, bytes, round))]
 }
 
-/// `whole` is 100 % for one task, in the unit of the resource.
+/// Computes the demand for one resource. `whole` is the amount that counts as 100% for one task, in
+/// the resource's unit.
 fn demand(
     resource: &Resource,
     target_percent: u8,
@@ -241,8 +244,8 @@ mod tests {
         warm_up_ms: None,
     };
 
-    /// Nodes have `|` between them, and a manager begins with `M`. Each number is one task's
-    /// percentage of a CPU, and after a `/` its MiB.
+    /// Parses node reports, which are separated by `|`. A manager's report begins with `M`. Each
+    /// word is one task's CPU usage in percent, optionally followed by `/` and its memory in MiB.
     fn reports(text: &str) -> Vec<Report> {
         let load = |word: &str| {
             let (cpu, memory) = word.split_once('/').unwrap_or((word, "0"));
@@ -304,7 +307,8 @@ mod tests {
         check(RANGE, 6, "", 6);
         check(RANGE, 4, "100|100", 4);
         check(RANGE, 6, "0 0", 4);
-        // After a rise the new tasks are still starting, and the old ones as busy as before.
+        // Just after scaling up, the new tasks are still starting and the old ones are as busy as
+        // before. The count must not rise again.
         check(RANGE, 12, "300|300", 12);
     }
 
@@ -358,7 +362,8 @@ mod tests {
         };
         assert_eq!(decide(1, "0/90|1/90"), (2, true));
         assert_eq!(decide(1, "0/90|30/90"), (3, false));
-        // Open connections take memory, and no CPU.
+        // Idle tasks that were once below the memory target do scale up: open connections use
+        // memory but no CPU.
         assert_eq!(decide(2, "0/20|0/20"), (2, false));
         assert_eq!(decide(2, "0/90|0/90"), (3, false));
         assert_eq!(decide(3, "0/90|0/90"), (2, true));
@@ -377,12 +382,13 @@ mod tests {
             (
                 2,
                 "600|600",
-                "2 to 20: CPU is at 600%, and the target is 50%; 24 would be needed, but the range is 2-20",
+                "2 to 20: CPU is at 600%, and the target is 50%; 24 replicas would be needed, but \
+                 the range is 2-20",
             ),
             (
                 3,
                 "9|9|9",
-                "3 to 2: CPU is at 9%, and the target is 50%; no more were needed for 0 s",
+                "3 to 2: CPU is at 9%, and the target is 50%; no more replicas were needed for 0 s",
             ),
             (30, "", "30 to 20: the range is 2-20"),
         ] {
@@ -391,9 +397,9 @@ mod tests {
         }
     }
 
-    /// Plays a recording of the total load in percent of a CPU, one number a minute. `-` is a
-    /// minute without measurements, and `L` one in which a new leader begins. Returns the count
-    /// after each minute.
+    /// Replays a recording of the total load in percent of a CPU, one number per minute. `-` is a
+    /// minute without measurements, and `L` a minute with a leader change. Returns the replica
+    /// count after each minute.
     fn replay(replicas: u64, recording: &str) -> String {
         let settings = Autoscale { down_delay_ms: None, ..RANGE };
         let (mut scaler, mut replicas, mut counts) = (Scaler::new(settings), replicas, Vec::new());

@@ -41,13 +41,14 @@ const NOTE: Field = |it| &mut it.following;
 
 /// The result of a tag lookup.
 enum Found {
-    /// The service is to stay as it is.
+    /// The service needs no update.
     Nothing(News),
     /// The name with the new digest, and the platforms to run it on.
     Image(String, Vec<Platform>),
 }
 
-/// Never returns.
+/// Polls the registry for the service's tag, and updates the service when the digest changes. Never
+/// returns.
 pub(super) async fn run(
     context: Context,
     sources: Arc<Sources>,
@@ -89,7 +90,8 @@ pub(super) async fn run(
             )
             .await
         {
-            tracing::debug!(service_id = %id, err = %failure.error, "a problem with a tag was not recorded");
+            tracing::debug!(service_id = %id, err = %failure.error, "failed to record a problem \
+                 with an automatic image update");
         }
         tokio::time::sleep(period).await;
     }
@@ -128,19 +130,19 @@ enum FollowError {
     Image(#[from] shoal_model::image::reference::ReferenceError),
     #[error("{}", .0.message)]
     Registry(#[from] RpcError),
-    #[error("the registry does not answer")]
+    #[error("the registry does not respond")]
     Silent,
     #[error(
         "the service's image is not known to come from Docker Hub: push it, and use `shoal svc update --image {tag} {service}`"
     )]
     NotFromHub { tag: String, service: String },
-    #[error("`{tag}` names {digest}, which is for none of the service's platforms")]
+    #[error("`{tag}` points to {digest}, which supports none of the service's platforms")]
     NoPlatform { tag: String, digest: String },
     #[error(transparent)]
     Refused(#[from] ImageRefusal),
     #[error(
-        "stack `{stack}` may run a new image of `{repository}` only if it could pull that ({why}): an admin can run `shoal \
-         stack allow {stack} --image {repository}`"
+        "stack `{stack}` may run a new image of `{repository}` only if the stack itself can pull \
+         it ({why}): an admin can run `shoal stack allow {stack} --image {repository}`"
     )]
     NotPublic { stack: String, repository: String, why: String },
 }
@@ -155,12 +157,12 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
     let digest = registries.tag_digest(&name, auth).await?;
     if running.digest() == Some(&digest) {
         return Ok(Found::Nothing(News::Fine(format!(
-            "the service runs the image that `{tag}` names"
+            "the service runs the image that `{tag}` points to"
         ))));
     }
     if service.automation.rolled_back.contains(&digest) {
         let text = format!(
-            "`{tag}` names {}, which was rolled back and is not tried again",
+            "`{tag}` points to {}, which was rolled back and is not tried again",
             short(&digest)
         );
         return Ok(Found::Nothing(News::Fact(text)));
@@ -207,7 +209,7 @@ async fn confirm(
 /// Returns the service's platforms that the image supports. No platform is added, because the user
 /// may have chosen them.
 fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
-    // An index lists its attestations under this platform.
+    // Drop the platform `unknown`, under which an image index lists its attestations.
     offered.retain(|platform| platform.os != "unknown");
     if own.is_empty() || offered.is_empty() {
         return Some(if own.is_empty() { offered } else { own.to_vec() });
@@ -249,7 +251,9 @@ async fn update(
                 // A tag that returns to an earlier image doesn't count as a rollback, so the tag
                 // may move forward again.
                 service.automation.rolled_back.clone_from(&stored.automation.rolled_back);
-                let text = format!("the tag has moved, and an update to `{image}` was started");
+                let text = format!(
+                    "the tag points to a new image, and an update to `{image}` was started"
+                );
                 service.automation.following = Some(Note::new(now, &text, false));
             }
         }
@@ -258,7 +262,7 @@ async fn update(
     context.propose_decided(&context.store.view(), decide).await
 }
 
-/// `sha256:` and twelve digits.
+/// Shortens a digest to `sha256:` and twelve digits.
 fn short(digest: &Digest) -> String {
     digest.to_string().chars().take(19).collect()
 }

@@ -56,7 +56,8 @@ struct Supervisor {
     lookups: Arc<Semaphore>,
     dirty: BTreeSet<ServiceId>,
     scaling: Running<Autoscale>,
-    /// The setting is the time between two lookups, in seconds.
+    /// The jobs for automatic image updates. Their setting is the time between two lookups, in
+    /// seconds.
     following: Running<u32>,
 }
 

@@ -12,19 +12,19 @@ use std::time::Duration;
 /// errors differently.
 const PROBLEM_PAUSE: Duration = Duration::from_secs(600);
 
-/// Where a loop keeps its note.
+/// Selects the field in which a loop stores its note.
 pub(super) type Field = fn(&mut Automation) -> &mut Option<Note>;
 
-/// What a loop reports when it changes nothing.
+/// The status that a loop reports when it makes no change.
 pub(super) enum News {
-    /// All is well. That is only worth a note after a problem.
+    /// There is no problem. A note is stored only if the previous one reported a problem.
     Fine(String),
     /// No problem, but the user may wonder why nothing happens.
     Fact(String),
     Problem(String),
 }
 
-/// Stores the news, unless the service's note already says as much.
+/// Stores the status as the service's note, unless the note already has the same information.
 pub(super) async fn tell(
     context: &Context,
     id: ServiceId,

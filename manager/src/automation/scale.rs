@@ -27,21 +27,23 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// How long measurements may be missing after the warm-up before the user is told.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-const IMAGE_VOLUME_PROBLEM: &str = "autoscaling removes no replica, since that would delete the data in the image's \
-    `VOLUME`: if that data may be lost, mount an anonymous volume or a tmpfs there";
+const IMAGE_VOLUME_PROBLEM: &str = "autoscaling does not remove replicas, because that would \
+     delete the data in the image's `VOLUME`: if the data is disposable, mount an anonymous volume \
+     or a tmpfs at that path";
 
-const LOW_TARGET_PROBLEM: &str = "autoscaling adds no replica, since each task needs more memory than the target even \
-    while it is idle: raise the target, or the limit or reservation that it is a percentage of";
+const LOW_TARGET_PROBLEM: &str = "autoscaling does not add replicas, because each task exceeds the \
+     memory target even while idle: raise the target, or the memory limit or reservation that it \
+     is based on";
 
-const NO_ROOM_PROBLEM: &str = "autoscaling adds no replica, since no node has the free memory for \
-    one: add memory or a node";
+const NO_ROOM_PROBLEM: &str = "autoscaling does not add replicas, because no node has enough free \
+     memory: add memory or a node";
 
 /// The tasks of one node, each with the time since the end of its warm-up.
 type WarmTasks = BTreeMap<TaskId, Duration>;
 
 const NOTE: Field = |it| &mut it.scaling;
 
-/// Never returns.
+/// Runs the autoscaler of one service. Never returns.
 pub(super) async fn run(
     context: Context,
     sources: Arc<Sources>,
@@ -100,7 +102,8 @@ pub(super) async fn run(
             None => Ok(()),
         };
         if let Err(failure) = outcome {
-            tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler could not write");
+            tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler failed to \
+                 write to the cluster state");
         }
     }
 }
@@ -121,8 +124,8 @@ async fn grow(
         Some(further) if further < wanted.replicas - present => {
             let replicas = present + further;
             let reason = format!(
-                "scaled from {present} to {replicas}: the load asks for {}, but no node has the \
-                 free memory for more",
+                "scaled from {present} to {replicas}: the load requires {}, but no node has \
+                 enough free memory for more",
                 wanted.replicas
             );
             Scale { replicas, reason }
@@ -133,7 +136,11 @@ async fn grow(
 }
 
 fn unmeasured(replicas: u64, is_paused: bool) -> News {
-    let why = if is_paused { "its update is paused" } else { "no task that serves is measured" };
+    let why = if is_paused {
+        "its update is paused"
+    } else {
+        "no metrics are available from any serving task"
+    };
     News::Problem(format!("autoscaling holds at {replicas} replicas: {why}"))
 }
 
@@ -149,7 +156,7 @@ fn has_image_volume(state: &State, service: &Service) -> bool {
         })
 }
 
-/// The tasks whose use counts, by node.
+/// Returns the tasks whose resource usage counts for autoscaling, grouped by node.
 fn measurable(
     state: &State,
     service: &Service,
@@ -158,8 +165,8 @@ fn measurable(
 ) -> BTreeMap<NodeId, WarmTasks> {
     let mut by_node = BTreeMap::<_, WarmTasks>::new();
     for task in state.tasks_by_service(service.id) {
-        // A task's record changes when it starts serving, and again when its container is
-        // restarted.
+        // The warm-up counts from when the task started serving, and begins again when its
+        // container is restarted.
         let Some(warm_for) = now.since(task.serving_since()).checked_sub(warm_up) else { continue };
         let counts = task.desired == TaskState::Running && serves(state, task);
         if let Some(node_id) = task.node_id.filter(|_| counts) {
@@ -177,7 +184,8 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -
             tracing::debug!(%node_id, %err, "a node did not report the loads of its tasks");
             Vec::new()
         });
-        // A sample is the mean of a period, which may reach back into the warm-up.
+        // A sample is the mean over a period, so ignore samples whose period began during the
+        // warm-up.
         let is_after_warm_up = |(id, load): &&(TaskId, TaskLoad)| {
             tasks
                 .get(id)
@@ -194,7 +202,7 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -
         .await
 }
 
-/// Writes the count, unless the service has changed since it was `measured`.
+/// Stores the replica count, unless the service has changed since it was `measured`.
 ///
 /// This is not an update: it creates no version, resumes nothing, and keeps the spec for a
 /// rollback.

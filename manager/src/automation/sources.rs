@@ -1,4 +1,4 @@
-//! Where the automation gets its facts from: nodes and registries.
+//! The data sources for autoscaling and automatic image updates: nodes and registries.
 
 use crate::registries::Registries;
 use shoal_transport::query::Nodes;

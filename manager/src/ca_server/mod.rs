@@ -148,8 +148,8 @@ impl CaServer {
         if subject.node_id != new_id {
             return Ok(signed);
         }
-        // An external CA can be slow. Meanwhile the token may have changed, or another attempt may
-        // have finished.
+        // Check the request again, because an external CA can be slow. Meanwhile the token may have
+        // changed, or another attempt may have finished.
         let state = self.context.store.view();
         let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
         if subject.node_id != new_id {
@@ -181,8 +181,8 @@ impl CaServer {
         let role = node.spec.role;
         let create = StoreAction::Create(Object::Node(Box::new(node)));
         let created = if single_use::find(cluster_of(state)?, &request.secret).is_some() {
-            // The update names the cluster's version, so only one of two joins with the same token
-            // succeeds.
+            // The update is conditional on the cluster object's version, so only one of two joins
+            // with the same single-use token succeeds.
             let decide = |state: &State| {
                 let cluster = cluster_of(state)?;
                 let token = single_use::find(cluster, &request.secret).ok_or_else(unknown_token)?;
@@ -258,14 +258,16 @@ impl CaServer {
             .node_by_key(signing_request.public_key_digest())
             .filter(|node| node.role == NodeRole::Manager && node.manager.is_some());
         let own = own.ok_or_else(|| {
-            let text = "this node's own store does not list it as a manager";
+            let text = "this node's local cluster state does not list it as a manager";
             Failure::new(ErrorCode::PermissionDenied, text)
         })?;
         let subject = Subject { node_id: own.id, role: NodeRole::Manager, cluster_id: cluster.id };
         let mut roots =
             cluster.root_rotation.iter().map(RootRotation::other).chain([&cluster.root_ca]);
         let root = roots.find(|root| root.certificate_der == root_der).ok_or_else(|| {
-            Failure::precondition("this node's own store does not have the key of its root")
+            Failure::precondition(
+                "this node's local cluster state does not have the key of its root CA",
+            )
         })?;
         let own = self.context.identity.current();
         let issuer = Issuer { cluster, root, caller: own.as_ref(), now: self.context.clock.now() };
@@ -306,8 +308,8 @@ fn admit(
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
     let (node_id, role) = match state.node_by_key(digest) {
-        // An earlier attempt used the token, but ended before the node had finished joining. The
-        // same key means the same node.
+        // The key is known, so this is the same node: an earlier attempt used the token, but ended
+        // before the node had finished joining.
         Some(known) => (known.id, role_now(known)),
         None => {
             usable?;
@@ -389,7 +391,7 @@ fn not_issued(err: IssueError) -> Failure {
     rpc_error(code, &err).into()
 }
 
-/// The role that a token of this cluster gives, and whether a new node may still use it.
+/// Returns the role that a join token grants, and whether a new node may still use the token.
 fn check_token(
     cluster: &Cluster,
     secret: &Redacted<String>,
@@ -405,7 +407,7 @@ fn check_token(
 fn check_unused(token: &SingleUseToken, now: Timestamp) -> Result<(), Failure> {
     let way_out = format!("`shoal join-token {}`", token.role);
     match (token.is_used, now > token.expires_at) {
-        (true, _) => Err(refused("it is used up", &way_out)),
+        (true, _) => Err(refused("it has already been used", &way_out)),
         (false, true) => Err(refused("it has expired", &way_out)),
         (false, false) => Ok(()),
     }
@@ -439,7 +441,7 @@ fn check_usable(secret: &JoinSecret, now: Timestamp, role: NodeRole) -> Result<(
         return Err(refused("it has expired", &way_out));
     }
     if secret.uses_left == Some(0) {
-        return Err(refused("it is used up", &way_out));
+        return Err(refused("it has already been used", &way_out));
     }
     Ok(())
 }

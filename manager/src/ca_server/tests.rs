@@ -36,7 +36,7 @@ fn a_token_gives_its_own_role_while_it_is_good() {
     check(&cluster(None, Some(1)), "m", Ok(NodeRole::Manager));
     check(&cluster(Some(Timestamp(10)), None), "w", Ok(NodeRole::Worker));
     check(&cluster(Some(Timestamp(9)), None), "w", Err("it has expired"));
-    check(&cluster(None, Some(0)), "m", Err("it is used up"));
+    check(&cluster(None, Some(0)), "m", Err("it has already been used"));
     check(&cluster(None, None), "x", Err("not a token of this cluster"));
     check(&cluster(None, None), "", Err("not a token of this cluster"));
 }
@@ -53,7 +53,7 @@ fn a_single_use_token_ends_with_its_use_its_time_or_a_rotation() {
 
     let used = single_use::find(&cluster, &secret("one")).unwrap();
     let mut cluster = single_use::after_use(&cluster, &used);
-    check(&cluster, "one", Err("it is used up"));
+    check(&cluster, "one", Err("it has already been used"));
     check(&cluster, "two", Ok(NodeRole::Worker));
     check(&cluster, "m", Ok(NodeRole::Manager));
 

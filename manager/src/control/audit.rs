@@ -1,4 +1,4 @@
-//! The settings of the audit log, and what the managers report about their own journals.
+//! The settings of the audit log, and the status of each manager's own journal.
 
 use super::cluster_backup::change;
 use super::handler::{Call, Handler};

@@ -44,7 +44,8 @@ impl Handler for ExplainService {
         let score = context.analysis_results.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
         let platforms = platforms::explain(state, &service.spec);
-        // The update's own line already says what the update is waiting for.
+        // Report only the waits of drains and moves here, because an update's wait already has its
+        // own line.
         let wait = group_waits::wait_of(state, service, context.clock.now().into());
         let wait = wait.filter(|it| !it.is_of_update()).map(|it| it.describe(state).to_string());
         for line in wait.into_iter().chain(placement).chain(platforms).chain(requests).chain(routes)
@@ -70,7 +71,7 @@ fn explain_requests(
         let status = service.update_status.as_ref()?;
         let failed = status.state.is_rollback() || status.state.is_paused();
         let outcome = if failed { "release was stopped" } else { "canary was promoted" };
-        return Some(format!("the last {outcome} because of its requests: {}", status.score?));
+        return Some(format!("the last {outcome} based on its request metrics: {}", status.score?));
     };
     let score = score.unwrap_or_default();
     if !release.is_canary && score == Score::default() {
@@ -86,12 +87,14 @@ fn explain_requests(
             "the update is rolled back if most requests to the new version fail".to_owned()
         }
         (_, None) => {
-            "the canary is aborted if it fails clearly more requests than the stable version"
+            "the canary is aborted if significantly more of its requests fail than those of the \
+             stable version"
                 .to_owned()
         }
         (_, Some(wait)) => format!(
-            "the canary is aborted if it fails clearly more requests than the stable version, and promoted \
-             if it is no worse after {wait:?} and {REQUESTS_FOR_PROMOTION} good requests"
+            "the canary is aborted if significantly more of its requests fail than those of the \
+             stable version; it is promoted if it is no worse after {wait:?} and \
+             {REQUESTS_FOR_PROMOTION} successful requests"
         ),
     };
     if score == Score::default() {
@@ -188,7 +191,8 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
             String::new()
         };
         Some(format!(
-            "; the best copy of `{name}`, on node `{node}`, is {age} old{damage}{automatic}"
+            "; the best standby copy of `{name}`, on node `{node}`, is {age} \
+             old{damage}{automatic}"
         ))
     });
     notes.collect()
@@ -316,7 +320,8 @@ fn undo_command(state: &State, service: &Service) -> String {
     }
 }
 
-/// A task that was made since then and has crashed, even if its node has started it again.
+/// Returns a task that was created at or after `since` and has crashed, even if its node has
+/// restarted it.
 fn crashed_since<'a>(state: &'a State, service: &Service, since: Timestamp) -> Option<&'a Task> {
     newest_of_slots(state, service).into_iter().find(|task| {
         let has_crashed = task.status.state == TaskState::Failed
@@ -347,7 +352,7 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
     let state = if service.pending_delete {
         ": the service is being removed and is waiting for its tasks to stop".to_owned()
     } else if misplaced > TASKS_EXPLAINED_MAX {
-        format!("; of {misplaced} others, the first {TASKS_EXPLAINED_MAX} are explained")
+        format!("; only the first {TASKS_EXPLAINED_MAX} of {misplaced} other tasks are explained")
     } else {
         String::new()
     };
@@ -371,7 +376,7 @@ fn newest_of_slots<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
     slots.into_values().collect()
 }
 
-/// Runs as wanted, or has ended as wanted.
+/// Whether the task is in its desired state: it is serving, or has ended as intended.
 fn is_fine(state: &State, task: &Task) -> bool {
     let unwanted = task.desired > TaskState::Running;
     let is_done = task.of_job && task.status.state == TaskState::Complete;
@@ -380,7 +385,8 @@ fn is_fine(state: &State, task: &Task) -> bool {
         || (unwanted && task.status.state.is_terminal())
 }
 
-/// The last report from an unreachable node proves nothing.
+/// Whether the task is serving on a reachable node. The last report from an unreachable node proves
+/// nothing.
 fn is_known_to_serve(state: &State, task: &Task) -> bool {
     serves(state, task) && unreachable_node(state, task).is_none()
 }
@@ -444,7 +450,8 @@ fn explain_task(
             explanation.nodes = shoal_scheduler::explain(placement, &request_of(state, task));
         }
         explain_waiting(state, task, &mut explanation);
-        // It does not matter why the other nodes would refuse a task whose data is elsewhere.
+        // If the task's data ties it to an unusable node, report only that. The other nodes'
+        // reasons for refusing it are irrelevant.
         if let Some((_, reason)) = stranded::describe(state, task) {
             explanation.reason = reason.to_string();
             explanation.nodes.clear();
@@ -456,18 +463,22 @@ fn explain_task(
         if word == "running" {
             "unknown".clone_into(&mut explanation.state);
         }
-        // A task that is no longer wanted needs nothing from its node.
+        // Suggest a fix only for a job that may still be running, or for a task that should be
+        // running.
         if task.runs_at_most_once() && task.occupies_node() {
-            "bring the node back; the job may still be running there, so no other run starts for 10 minutes, or until `shoal node rm`"
+            "bring the node back; the job may still be running on it, so no other run starts for \
+             10 minutes, or until you run `shoal node rm`"
                 .clone_into(&mut explanation.fix);
         } else if task.desired <= TaskState::Running {
-            "bring the node back; if it stays away, the task moves to another node, unless its volume keeps it there"
+            "bring the node back; otherwise the task moves to another node, unless its volume \
+             ties it to this node"
                 .clone_into(&mut explanation.fix);
         }
     } else if task.desired > TaskState::Running {
-        // An orderly stop needs no advice, whatever happened before.
+        // The task is being stopped on purpose, so it needs no suggested fix, whatever happened
+        // before.
     } else if status.state < TaskState::Running && !status.err.is_empty() {
-        // A task that never ran has no log to look into.
+        // The task never ran, so show its error instead of pointing to its logs.
         explanation.reason.clone_from(&status.err);
         explanation.fix =
             "fix the service with `shoal svc update`, or provide what is missing on the \
@@ -506,7 +517,7 @@ fn explain_crashes(task: &Task, account: Account, explanation: &mut TaskExplanat
     };
 }
 
-/// A task that has ended and gets no successor.
+/// Explains a task that has ended and will not be replaced.
 fn explain_end(
     state: &State,
     task: &Task,
@@ -529,13 +540,13 @@ fn explain_end(
     explanation.reason = format!("{how}, and its restart policy (`{setting}`) does not restart it");
     let is_scheduled = state.service(task.service_id).is_some_and(|it| it.spec.schedule.is_some());
     let command = if is_scheduled { "run-now" } else { "update --force" };
-    explanation.fix = format!("`shoal svc {command} {}` runs it again", task.service_name);
+    explanation.fix = format!("run it again with `shoal svc {command} {}`", task.service_name);
     if let Some(account) = account.filter(|_| task.status.state == TaskState::Failed) {
         explanation.fix = format!("{}; after that, {}", account.fix, explanation.fix);
     }
 }
 
-/// What the task does now: in a word, and in a sentence.
+/// Returns the task's current activity, as a single word and as a sentence.
 fn activity(task: &Task) -> (&'static str, String) {
     let status = &task.status;
     let with_error = |text: &str| match status.err.as_str() {
@@ -552,9 +563,7 @@ fn activity(task: &Task) -> (&'static str, String) {
         _ if status.message == TaskStatus::AWAITING_FILES => {
             ("starting", "it is waiting for its secrets and configs")
         }
-        TaskState::Assigned | TaskState::Accepted => {
-            ("preparing", "it is being handed to its node")
-        }
+        TaskState::Assigned | TaskState::Accepted => ("preparing", "it is being sent to its node"),
         TaskState::Preparing => ("preparing", "its node is getting the image"),
         TaskState::Ready if task.desired == TaskState::Ready => (
             "waiting",
@@ -568,7 +577,10 @@ fn activity(task: &Task) -> (&'static str, String) {
             );
         }
         TaskState::Running if status.has_flapped() => {
-            return ("running", with_error("it was ready, but gets no connections now"));
+            return (
+                "running",
+                with_error("it was ready earlier, but receives no connections now"),
+            );
         }
         TaskState::Running if status.err.is_empty() => {
             ("starting", "it is running, but is not ready yet")
@@ -593,8 +605,8 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     // is more specific to the service than node readiness.
     refusals.reverse();
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.nodes));
-    // The fix for a wait for data is never to add a node, so the volume's remedy comes before all
-    // others.
+    // List a volume refusal first, because adding a node never helps a task that is waiting for its
+    // data.
     refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
     // These refusals apply to every node, so the scheduler's filters don't show them. Read them
     // from the task's status.
@@ -603,7 +615,8 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
             || (refusal.filter == RefusalKind::Volume && refusal.nodes == 0)
     });
     if let Some(refusal) = everywhere.filter(|_| fitting) {
-        // A node fits, and the network has no address for the task there or anywhere else.
+        // A node fits, but the task is refused everywhere, for example because its network has no
+        // free address.
         explanation.reason.clone_from(&refusal.reason);
         explanation.fix.clone_from(&refusal.fix);
     } else if let Some(refusal) = refusals.first().filter(|_| !fitting) {

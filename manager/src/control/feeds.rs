@@ -93,8 +93,8 @@ fn no_new_key(state: &State, unreached: &BTreeSet<NodeId>) -> Failure {
         })
         .collect();
     let message = format!(
-        "no new key from {} after {} s: not connected, or without an overlay; the other nodes \
-         have rotated theirs",
+        "no new key was received from {} after {} s (not connected, or no overlay network); the \
+         other nodes have rotated their keys",
         names.join(", "),
         KEYS_WAIT.as_secs()
     );

@@ -74,7 +74,7 @@ impl Handler for FindNetwork {
 impl Handler for FindTask {
     async fn handle(self, call: Call<'_>) -> Result<Task, Failure> {
         let found = find_task(call.state, &self.0, |task| call.access.sees(task.stack()));
-        // A task's name begins with that of its service.
+        // For the error's suggestions, take the service name from the start of the task name.
         let service = self.0.rsplit_once('.').map_or(self.0.as_str(), |(service, _)| service);
         Ok(Task::clone(found.map_err(|failure| with_full_names(call, service, failure))?))
     }
@@ -108,7 +108,7 @@ pub fn identify(state: &State, noun: Noun, text: &str) -> Option<Named> {
     };
     let found = match noun {
         Noun::Service => service(),
-        // A service stands for one of its tasks.
+        // A service name is also accepted in place of one of its tasks.
         Noun::Task => find_task(state, text, |_| true)
             .map(|found| named(&found.name(), found.stack()))
             .or_else(|_| service()),
@@ -117,7 +117,8 @@ pub fn identify(state: &State, noun: Noun, text: &str) -> Option<Named> {
             find_network(state, text, |_| true).map(|found| named(&found.spec.name, found.stack()))
         }
         Noun::Volume => {
-            // It may be given as `NAME@NODE`, and several nodes may have that name.
+            // Match by name alone: a volume may be given as `NAME@NODE`, and several nodes may have
+            // a volume with that name.
             let name = text.split('@').next()?;
             let first = state.volumes().find(|volume| volume.name == name);
             let found = first.map_or_else(|| find_volume(state, text, |_| true), Ok);
@@ -174,7 +175,8 @@ fn find_volume<'a>(
     text: &str,
     sees: impl Fn(&&Arc<Volume>) -> bool,
 ) -> Result<&'a Arc<Volume>, Failure> {
-    // A name is unique only on its node, and a volume outlives its node's removal.
+    // Search all volumes, because a name is unique only on its node, and a volume outlives its
+    // node's removal.
     let named = state.volumes().filter(|volume| volume.name == text);
     find("volume", text, named, sees, |bits| state.volumes_within(ids(bits, VolumeId::from_bits)))
 }
@@ -191,7 +193,8 @@ fn find_secret<'a>(
     })
 }
 
-/// `named` are the objects whose name is `text`, and `within` gives those whose ids are in a range.
+/// Finds the object that `text` refers to. `named` are the objects whose name is `text`, and
+/// `within` returns the objects whose ids are in a range.
 fn find<I: Iterator>(
     kind: &str,
     text: &str,

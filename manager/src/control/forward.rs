@@ -1,4 +1,5 @@
-//! Where a request is executed: here, if this manager leads, else on the leader.
+//! Executes a request locally if this manager is the leader, and otherwise forwards it to the
+//! leader.
 
 use super::answer::Answer;
 use crate::context::Context;
@@ -31,9 +32,9 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 /// The pause between two attempts while no new leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a repeated request can't tell whether its first attempt took effect.
-const OVERTAKEN: &str = "the leader's answer was lost, and the object has changed since; inspect it, \
-                         and repeat the change if it is missing";
+/// The error message for a retried request that can't tell whether its first attempt took effect.
+const OVERTAKEN: &str = "the leader's response was lost, and the object has changed since; inspect \
+     it, and repeat the change if it is missing";
 
 /// The control API of this manager. Clones share it.
 #[derive(Clone)]
@@ -149,7 +150,10 @@ impl ControlApi {
             return error;
         };
         if was_sent {
-            message.push_str(". If this was a change, it may still take effect when they are back");
+            message.push_str(
+                ". If this request was a change, it may still take effect when the managers are \
+                 back",
+            );
         }
         RpcError::new(error.code, message)
     }
@@ -190,8 +194,8 @@ impl ControlApi {
         check_senders(state, self.node_id, forwarder, (caller, needed))?;
         let access =
             state.access_of(credential, self.context.clock.now()).map_err(RpcError::from)?;
-        // The author's node is the one that the transport has authenticated. `caller` is only that
-        // node's claim.
+        // Record `forwarder` as the author's node, because the transport has authenticated it.
+        // `caller` is only that node's claim.
         let author = user.map(|user| Author {
             user: printable(&user, Author::USER_CHARS_MAX),
             node_id: forwarder,
@@ -250,7 +254,8 @@ impl ControlApi {
         let first = async {
             let travel = stream.send_within(ANSWER_WAIT_MAX, request).await?;
             stream.finish().await?;
-            // The content travels to the leader, and from there to each of the others.
+            // Allow one transfer time per manager: the request's content is sent to the leader,
+            // which replicates it to each of the others.
             let trips = u32::try_from(self.context.consensus.members().len()).unwrap_or(1);
             let answer = stream.recv::<Result<ControlResponse, RpcError>>();
             Ok::<_, StreamError>(timeout(ANSWER_WAIT_MAX + travel * trips, answer).await)
@@ -265,7 +270,7 @@ impl ControlApi {
             Ok(Ok(Some(Err(error)))) => Err(from_leader(error)),
             Ok(Ok(None)) => Err(lost(&StreamError::Truncated)),
             Ok(Err(err)) => Err(lost(&err)),
-            Err(_) => Err(unknown("the leader did not answer in time")),
+            Err(_) => Err(unknown("the leader did not respond in time")),
         }
     }
 }

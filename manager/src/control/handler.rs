@@ -20,9 +20,9 @@ pub(super) struct Call<'a> {
     /// A view of the store that holds every write acknowledged before the request.
     pub(super) state: &'a State,
     pub(super) caller: NodeId,
-    /// What the user may do, by the grants in `state`.
+    /// The user's permissions, according to the grants in `state`.
     pub(super) access: &'a Access,
-    /// What the user has logged in with. `None` is root.
+    /// The credential that the user has logged in with. `None` for root.
     pub(super) credential: Option<CredentialId>,
     /// An earlier attempt may have taken effect, so finding that effect is success.
     pub(super) repeated: bool,

@@ -104,7 +104,7 @@ impl Handler for RemoveCredential {
     }
 }
 
-/// The identity as it is after the call's write.
+/// Returns the identity as it is stored after the request's write.
 fn written(call: Call<'_>, name: &str) -> Result<IdentityView, Failure> {
     let state = call.context.store.view();
     Ok(lifecycle::view(&state, lifecycle::named(&state, name)?, call.context.clock.now()))

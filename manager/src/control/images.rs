@@ -50,27 +50,30 @@ async fn confirm(
     let unavailable = |why: &str| RpcError::new(ErrorCode::Unavailable, why);
     let asking = async {
         let registries = call.context.registries.as_ref();
-        let registries = registries.ok_or_else(|| unavailable("this manager asks no registry"))?;
+        let registries =
+            registries.ok_or_else(|| unavailable("this manager does not query registries"))?;
         match &proof {
             Proof::Pullable(_) => registries.confirm_public(name, auth).await,
             Proof::InRepository(_) => registries.confirm_allowed(name, auth).await,
         }
     };
     let answer = tokio::time::timeout(WAIT_MAX, asking).await;
-    let Err(why) = answer.unwrap_or_else(|_| Err(unavailable("the registry does not answer")))
+    let Err(why) = answer.unwrap_or_else(|_| Err(unavailable("the registry does not respond")))
     else {
         return Ok(());
     };
     let way_out = match &proof {
         Proof::Pullable(_) => format!(
-            "give your credentials with `--with-registry-auth`, or, if the cluster or a private registry has it, an \
-             admin can run `shoal stack allow {stack} --image {}`",
+            "pass your credentials with `--with-registry-auth`; or, if the image is in the \
+             cluster or a private registry, ask an admin to run `shoal stack allow {stack} \
+             --image {}`",
             name.familiar_name()
         ),
-        Proof::InRepository(_) => "name it without a digest".to_owned(),
+        Proof::InRepository(_) => "specify the image without a digest".to_owned(),
     };
     let message = format!(
-        "permission denied: stack `{stack}` may run `{}` only if it could pull that ({}): {way_out}",
+        "permission denied: stack `{stack}` may run `{}` only if the stack itself can pull it \
+         ({}): {way_out}",
         name.familiar(),
         why.message
     );

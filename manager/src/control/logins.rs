@@ -30,8 +30,8 @@ impl ControlApi {
         self.context.store.view().authenticate(digest, self.context.clock.now())
     }
 
-    /// Ends once `login` has expired, was removed or has lost a role, or this manager can't tell
-    /// any more.
+    /// Returns a future that completes once `login` has expired, was removed or has lost a role, or
+    /// this manager can no longer verify it.
     pub fn login_ended(&self, login: Authenticated) -> BoxFuture<'static, ()> {
         let context = self.context.clone();
         Box::pin(async move {

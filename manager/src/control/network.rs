@@ -65,7 +65,8 @@ impl Handler for RemoveNetwork {
         if state.network(id).is_none() && repeated {
             return Ok(());
         }
-        // `docker stack rm` removes networks right after their services.
+        // Wait for stopping tasks to leave the network, because `docker stack rm` removes networks
+        // right after their services.
         let mut changes = context.store.watch();
         let emptied = async {
             while is_emptying(&context.store.view(), id) && changes.next().await.is_some() {}

@@ -166,7 +166,7 @@ impl Context {
             if Instant::now() >= end {
                 let obstacle = quorum::loss(&members, id, |id| state.node_name(id));
                 let message = format!(
-                    "node `{}` is demoted, but has not left the managers yet: {}",
+                    "node `{}` is demoted, but is still a Raft member: {}",
                     state.node_name(id),
                     obstacle.as_deref().unwrap_or("try again")
                 );

@@ -90,7 +90,7 @@ impl Handler for PlanNodeLoss {
             copy.apply(vec![death]).map_err(refusal)?;
             copy.has_leader = loss.keeps_quorum();
             if !copy.has_leader {
-                // No lease is renewed, so the fenced tasks of all nodes stop.
+                // Without a leader no lease is renewed, so the fenced tasks on all nodes stop.
                 let fenced =
                     running(state.tasks()).filter(|it| it.on_partition == OnPartition::Stop);
                 stop(&mut copy, fenced)?;

@@ -179,7 +179,7 @@ fn make_changes(
     let mut warnings = BTreeMap::new();
     let mut make = |decide: &dyn Fn(&State) -> Result<Vec<StoreAction>, Failure>| {
         if !goes_on() {
-            let text = "the plan takes too long: ask for fewer changes at once";
+            let text = "computing the plan takes too long: request fewer changes at once";
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
         let actions = decide(&copy.state)?;
@@ -235,7 +235,7 @@ fn make_changes(
     Ok(warnings)
 }
 
-/// The spec that the action gives a service.
+/// Returns the service spec that the action writes, if any.
 fn written_spec(action: &StoreAction) -> Option<&ServiceSpec> {
     match action {
         StoreAction::Create(Object::Service(service))
@@ -266,7 +266,7 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
     let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
     let place = |task: &Task| (task.slot, task.node_id.filter(|_| task.slot == 0));
     let dies = |node_id| is_lost(after, node_id) && !is_lost(before, node_id);
-    // The task that is there now, and the one that starts or waits.
+    // For each slot: its current task, and the new task that starts or stays pending.
     let mut places: BTreeMap<_, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
     for task in before.tasks_by_service(id).filter(|task| is_wanted(task) && task.occupies_node()) {
         if is_placed(task) {
@@ -305,7 +305,7 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
     }
 }
 
-/// Notes why the service does not reach its spec, or how long that takes.
+/// Adds to the plan why the service will not converge, or how long it will take.
 fn evaluate(state: &State, declared: &Service, at_end: &Service, plan: &mut ServicePlan) {
     let waiting = plan.tasks.iter().filter(|task| task.step == TaskStep::Wait).count();
     let was_moving = declared.update_status.as_ref().is_some_and(|status| status.state.is_moving());

@@ -23,7 +23,10 @@ impl Handler for OpenAccessPort {
         let now = call.context.clock.now();
         let new_root = || {
             site::port_root(now).map_err(|err| {
-                Failure::precondition(format!("failed to make the port's root: {}", chain(&err)))
+                Failure::precondition(format!(
+                    "failed to create the port's root certificate: {}",
+                    chain(&err)
+                ))
             })
         };
         let decide = |state: &State| Ok((opening(state, &self, &new_root)?, ()));

@@ -50,7 +50,8 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
     let counts = request.map(|request| unmet(&cluster_of(state), &request)).unwrap_or_default();
     let fixed = service.spec.why_immovable();
     let mut lines = Vec::new();
-    // The preferences within a replica group are implicit: the user did not set them.
+    // List only the affinities that the user has set, and not the implicit ones within a replica
+    // group.
     let is_stated = |relation: &Relation| {
         relation.declared_by.is_some() || service.spec.affinities.contains(&relation.affinity)
     };
@@ -59,10 +60,12 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
             _ if relation.other.is_none() => {
                 format!("there is no service `{}`", relation.other_name())
             }
-            (0, _) => "met by all tasks that have a node".to_owned(),
-            (count, Some(why)) => format!("not met by {count} of the tasks, which stay: {why}"),
+            (0, _) => "met by all tasks that are assigned to a node".to_owned(),
+            (count, Some(why)) => {
+                format!("not met by {count} of the tasks, which are not moved: {why}")
+            }
             (count, None) if relation.is_rule() => {
-                format!("not met by {count} of the tasks, which move once a node can take them")
+                format!("not met by {count} of the tasks, which will move once a node can run them")
             }
             (count, None) => format!("not met by {count} of the tasks"),
         };
@@ -78,7 +81,10 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
         format!("`{}` is being moved to node `{}`", task.name(), state.node_name(to))
     }));
     lines.extend(recent_failure(service, now).map(|failure| {
-        format!("{}\n  to fix: correct that, and run `shoal svc rebalance {name}`", failure.reason)
+        format!(
+            "{}\n  to fix: correct the cause, and run `shoal svc rebalance {name}`",
+            failure.reason
+        )
     }));
     lines
 }

@@ -77,10 +77,10 @@ impl Viewer<'_> {
         problems.extend(stale.map(|advice| advice.text_about(&format!("`{host}`"))));
         problems.extend(closed_by.map(ToString::to_string));
         if service.spec.is_scaled_to_zero() && leads_to_tasks(spec) {
-            problems.push(format!("service `{name}` is scaled to zero, so its routes answer 503"));
+            problems.push(format!("service `{name}` is scaled to zero, so its routes return 503"));
         } else if ready_tasks == 0 && leads_to_tasks(spec) {
             problems.push(format!(
-                "service `{name}` has no ready task: `shoal svc explain {name}` says why"
+                "service `{name}` has no ready task: see `shoal svc explain {name}`"
             ));
         }
         let obstacle = obstacle(state, service, spec);
@@ -141,7 +141,7 @@ impl Viewer<'_> {
     }
 }
 
-/// What is known about one route.
+/// The diagnostic results for one route.
 struct Findings<'a> {
     /// No request can reach a task.
     is_cut_off: bool,
@@ -181,7 +181,8 @@ fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
     tasks.filter(move |task| task.desired == TaskState::Running && serves(state, task))
 }
 
-/// What keeps the routes of a service from working, apart from its tasks and its certificates.
+/// Lists the problems that keep a service's routes from working, except those of its tasks and
+/// certificates.
 pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Vec<String> {
     let routes: Vec<_> = state.routes_of(service.id).collect();
     let missing: BTreeSet<_> =
@@ -215,7 +216,8 @@ fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = &Condition> 
     grave.map(|condition| &**condition)
 }
 
-/// Whether one of these [`conditions`] is about `route`. A service has one of each kind.
+/// Whether one of the service's [`conditions`] is about `route`. A service has at most one
+/// condition of each kind, which covers all its routes.
 fn concerns(state: &State, condition: &Condition, service: &Service, route: &RouteSpec) -> bool {
     if condition.subject == Subject::Cluster {
         return true;
@@ -228,7 +230,7 @@ fn leads_to_tasks(route: &RouteSpec) -> bool {
     route.port != 0 && route.options.redirect.is_none()
 }
 
-/// What keeps ingress nodes from serving any route.
+/// Lists the problems that keep ingress nodes from serving any route.
 fn node_problems(state: &State, traffic: &Traffic) -> Vec<String> {
     let mut nodes = state.nodes().filter(|node| is_ingress_node(node)).peekable();
     if nodes.peek().is_none() {
@@ -240,7 +242,7 @@ fn node_problems(state: &State, traffic: &Traffic) -> Vec<String> {
             NodeState::Down => "it is down",
             _ => traffic.problems.get(&node.id)?.as_str(),
         };
-        Some(format!("ingress node `{}` does not serve: {why}", node.display_name()))
+        Some(format!("ingress node `{}` is not serving traffic: {why}", node.display_name()))
     });
     problems.collect()
 }

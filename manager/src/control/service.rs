@@ -106,7 +106,8 @@ impl Handler for RemoveService {
         // From here on the user sees the service as gone; the orchestrator finishes any step that
         // fails.
         if let Err(failure) = context.propose_chunks(rest).await {
-            tracing::debug!(service_id = %id, err = %failure.error, "tasks are left to the orchestrator");
+            tracing::debug!(service_id = %id, err = %failure.error, "failed to remove some of the \
+                 service's tasks; the orchestrator will remove them");
         }
         Ok(())
     }

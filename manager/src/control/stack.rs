@@ -397,7 +397,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     let decide = |state: &State| {
         let steps = admitted(call.context, state, &request)?;
         let stack = next_stack(state, &steps, &request, call.context.author.clone())?;
-        // Another request may have added a writer since the trial.
+        // Check the writers again, because another request may have added one since the dry run.
         check_writers(state, &released, &stack.deployment)?;
         let number = stack.current.number;
         let write =
@@ -458,7 +458,8 @@ fn try_version(
         deployed.plans = plan::outcome(state, &mut copy, goes_on)?;
     } else if is_compose || has_new_volumes {
         let end = Instant::now() + LOOK_AHEAD_MAX;
-        // The loops plan again after a rejection, so a forecast that ends with one proves nothing.
+        // Ignore a forecast that fails: the real loops plan again after a rejected write, so such a
+        // failure proves nothing.
         let plans = plan::outcome(state, &mut copy, &|| goes_on() && Instant::now() < end);
         deployed.plans = plans.ok().filter(|_| is_compose).unwrap_or_default();
     }
@@ -536,7 +537,8 @@ async fn discard(context: &Context, ids: &[DeploymentId]) {
     let removals: Vec<_> =
         unused.map(|part| StoreAction::Remove { key: part.key(), version: None }).collect();
     if let Err(failure) = context.propose_chunks(removals).await {
-        tracing::debug!(err = %failure.error, "unused parts of a stack are left to expire");
+        tracing::debug!(err = %failure.error, "failed to remove unused parts of a stack; they will \
+             expire");
     }
 }
 

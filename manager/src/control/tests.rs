@@ -1,4 +1,4 @@
-//! Tests of the control API over a consensus in memory.
+//! Tests of the control API, with an in-memory consensus implementation.
 
 mod access;
 mod automation;
@@ -49,7 +49,7 @@ impl Connector for NoNetwork {
     }
 }
 
-/// Every peer is silent, as a dead machine is.
+/// A network in which no peer ever responds, like a dead machine.
 struct BlackHole;
 
 #[async_trait]
@@ -110,7 +110,7 @@ impl World {
         self.ask(request).await
     }
 
-    /// Tasks of the service, as the orchestrator makes them.
+    /// Creates `count` tasks for the service, as the orchestrator would.
     fn make_tasks(&self, count: u128) {
         let service = self.store.view().service(ID).unwrap().clone();
         let actions = (1..=count)
@@ -174,7 +174,8 @@ async fn an_update_that_took_effect_is_not_called_out_of_date_when_another_follo
     };
     world.consensus.fail_next(unknown(), Applied::Yes);
     let first = world.update(with_image("example/image:2"), false);
-    // The paused clock stands still while this runs, so it comes before the first one is repeated.
+    // Make a second update before the first one is retried. The order is certain, because the
+    // paused clock doesn't advance while this future runs.
     let second = async {
         while world.service().await.service.spec_version < 2 {
             tokio::task::yield_now().await;
@@ -239,7 +240,7 @@ async fn a_write_that_dials_a_dead_leader_goes_on_as_soon_as_there_is_another() 
     let write =
         tokio::time::timeout(std::time::Duration::from_millis(10), world.create(spec("web")));
     let (answer, ()) = tokio::join!(write, async {
-        // The request has begun to dial.
+        // Yield, so that the request starts connecting first.
         tokio::task::yield_now().await;
         world.consensus.set_leadership(Leadership::Leader { term: 2 });
     });
@@ -254,7 +255,7 @@ async fn a_lost_leader_is_waited_for_and_then_told() {
     assert_eq!(refused.code, ErrorCode::Unavailable);
     assert!(refused.message.contains("no leader"), "{refused}");
     let (answer, ()) = tokio::join!(world.create(spec("web")), async {
-        // The request has seen that there is no leader.
+        // Yield, so that the request finds no leader before one is elected.
         tokio::task::yield_now().await;
         world.consensus.set_leadership(Leadership::Leader { term: 2 });
     });
@@ -355,7 +356,8 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
             is_strict: false,
         }
     };
-    // Changes of status leave a version good, and never make it good again.
+    // A status change must not invalidate the version that a client has read, nor make an outdated
+    // version valid again.
     let report = |message: &str| {
         let view = world.store.view();
         let mut service = Service::clone(view.service(ID).unwrap());

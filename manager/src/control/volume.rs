@@ -23,8 +23,8 @@ impl Handler for ListVolumes {
     }
 }
 
-/// The primary node's directory and the retained data stay, as ordinary local volumes. Nodes remove
-/// their copies.
+/// Removing a volume keeps the primary node's directory and the retained data, as ordinary local
+/// volumes. Nodes remove their copies.
 impl Handler for RemoveVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id } = self;

@@ -60,7 +60,7 @@ impl ControlApi {
         };
         let next = async |watch: Option<Watch>| {
             let mut watch = watch?;
-            // A watch that outlived its manager would keep the control port bound.
+            // End the watch when the manager stops. Otherwise it would keep the control port bound.
             let stop = watch.context.cancel.clone();
             let event = stop.run_until_cancelled(watch.next()).await;
             let event = event.unwrap_or_else(|| Err(unavailable("the manager is stopping")));
@@ -75,11 +75,11 @@ struct Watch {
     context: Context,
     request: WatchRequest,
     credential: Option<CredentialId>,
-    /// What the user may see. It is looked up again for each round.
+    /// The user's permissions. They are looked up again for each round.
     access: Arc<Access>,
     changes: Watcher,
     leadership: tokio::sync::watch::Receiver<Leadership>,
-    /// The objects of the current round are read from here.
+    /// The view from which the objects of the current round are read.
     view: Arc<State>,
     members: Vec<Member>,
     /// Every change up to this position is sent or pending. `None` before the first round.
@@ -102,7 +102,8 @@ impl Watch {
             self.members = self.context.consensus.members();
             let access = self.view.access_of(self.credential, self.context.clock.now())?;
             access.require_anywhere(Role::Viewer)?;
-            // Different grants make different objects visible to the user.
+            // Resend everything if the user's grants have changed, because different objects are
+            // then visible.
             if !is_first && access.grants() != self.access.grants() {
                 self.catch_up(None);
             }
@@ -147,8 +148,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Queues what has changed after `position`, or everything if this manager no longer knows
-    /// that.
+    /// Queues the changes after `position`, or all objects if this manager no longer has the
+    /// changes back to that position.
     fn catch_up(&mut self, position: Option<Version>) {
         self.view = self.context.store.view();
         let removed = position.and_then(|position| self.context.store.removed_after(position));
@@ -194,25 +195,29 @@ impl Watch {
         Ok(())
     }
 
-    /// A partitioned manager receives no changes, and that must not look like an idle cluster to
-    /// the client.
+    /// Fails if this manager has no leader. A partitioned manager receives no changes, and that
+    /// must not look like an idle cluster to the client.
     async fn require_leader(&mut self) -> Result<(), RpcError> {
         let mut leadership = self.leadership.clone();
         let is_led = |now: &Leadership| {
             matches!(now, Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) })
         };
-        // In Raft, a partitioned follower still reports its last leader.
+        // Check for a lost quorum too, because a partitioned Raft follower still reports its last
+        // leader.
         let is_cut_off = self.context.lost_quorum.borrow().is_some();
         if is_cut_off
             || !matches!(timeout(LEADER_WAIT_MAX, leadership.wait_for(is_led)).await, Ok(Ok(_)))
         {
-            return Err(unavailable("this manager knows no leader: resume on another one"));
+            return Err(unavailable(
+                "this manager has no leader: resume the watch on another manager",
+            ));
         }
         self.heartbeat_at = Instant::now() + HEARTBEAT_PERIOD;
         Ok(())
     }
 
-    /// Leadership is part of a node's view, but is not in the store.
+    /// Queues an event for each manager's node. Leadership is part of a node's view, but is not in
+    /// the store.
     fn queue_managers(&mut self) {
         for member in self.context.consensus.members() {
             if self.view.node(member.node_id).is_some() {

@@ -64,7 +64,8 @@ pub(super) async fn answer(
     if state.feature_level() >= level::V0_3
         && let Some(next) = clones::noted(node, request, addr, answer)
     {
-        // The store rejects this if the node has changed since, for example by another choice.
+        // The store rejects this write if the node has changed in the meantime, for example because
+        // another machine was chosen for it.
         let action = StoreAction::Update(Object::Node(Box::new(next)));
         context.budgets.admit(node_id, Lane::Node, &action)?;
         context.propose(vec![action]).await?;

@@ -12,14 +12,14 @@ use shoal_store::{Change, Entity, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Bytes of changes after which a message is full, far below the frame limit.
+/// The size in bytes of changes at which a message counts as full. It is far below the frame limit.
 const MESSAGE_BYTES_FULL: usize = 4 << 20;
 
 /// Approximate size of a task without its spec.
 const TASK_BYTES_ABOUT: usize = 2 << 10;
 
-/// Whether `node_id` must know `task`: it is bound to the node. This includes ended tasks while
-/// their record exists; the node keeps their containers and logs for that long.
+/// Whether `task` is assigned to `node_id`, and so must be sent to it. This includes ended tasks
+/// while their record exists; the node keeps their containers and logs for that long.
 pub fn belongs(task: &Task, node_id: NodeId) -> bool {
     task.node_id == Some(node_id) && task.status.state >= TaskState::Assigned
 }
@@ -197,7 +197,8 @@ fn messages(
         .collect()
 }
 
-/// Encoded sizes, each spec measured once: the tasks of a service share it.
+/// Caches the encoded sizes of task specs. The tasks of a service share one spec, so it is measured
+/// only once.
 #[derive(Default)]
 struct SpecSizes(BTreeMap<*const TaskSpec, usize>);
 

@@ -33,10 +33,11 @@ const STATUSES_PER_CHARGE: usize = 32;
 /// The unwritten reports of one session.
 pub(super) struct Backlog {
     node_id: NodeId,
-    /// Where the session comes from.
+    /// The remote address of the session.
     addr: String,
     description: Box<NodeDescription>,
-    /// When to compare the description with the store; `None`: the store has all of it.
+    /// When to next compare the node's description with the store. `None` if it is completely
+    /// stored.
     describe_at: Option<Instant>,
     /// The volumes that were reported with the description. They are written to the store once.
     volumes: Option<NodeVolumes>,
@@ -80,7 +81,8 @@ impl Backlog {
         self.describe_at = Some(Instant::now());
     }
 
-    /// A duration of zero ends the hold.
+    /// Queues a hold: a time for which a restarting node is not declared down. A duration of zero
+    /// ends the hold.
     pub(super) fn hold(&mut self, duration: Duration) {
         self.hold = Some(duration.min(HOLD_MAX));
     }
@@ -105,7 +107,7 @@ impl Backlog {
         self.statuses = None;
     }
 
-    /// The statuses to write now, with the number of their batch if they are its last ones.
+    /// Returns the status writes that are due, and the batch number if they complete their batch.
     pub(super) fn due_statuses(&mut self, context: &Context) -> (Vec<StoreAction>, Option<u64>) {
         let Some((batch, waiting)) = &mut self.statuses else {
             return (self.due_after_upgrade(context), None);
@@ -211,7 +213,8 @@ pub fn status_actions(
     node_id: NodeId,
     all: Vec<(TaskId, TaskStatus)>,
 ) -> Vec<StoreAction> {
-    // A running task may have written to its volumes, even if the node dies before it lists them.
+    // Record that the volumes of running tasks exist. The tasks may have written to them, even if
+    // the node dies before it reports its volumes.
     let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
     let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
     let materialized = materialized(state, node_id, used.map(|used| used.name.clone()));
@@ -223,7 +226,7 @@ pub fn status_actions(
     materialized.into_iter().chain(news).collect()
 }
 
-/// Whether the store has all of the description that its feature level can hold.
+/// Whether the node's description is stored completely, as far as the feature level allows.
 fn is_stored(state: &State, node: &Node, description: &NodeDescription) -> bool {
     let at_level =
         |description: &NodeDescription| codec::encode_at(state.feature_level(), description).ok();
@@ -262,7 +265,7 @@ fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAct
         let version = Some(volume.meta.version);
         return Some(StoreAction::Remove { key, version });
     }
-    // A volume that is not materialized is about to be created.
+    // A volume that is not materialized needs no change, because it is about to be created.
     let mut volume = volume.materialized.then(|| Volume::clone(volume))?;
     volume.materialized = false;
     Some(StoreAction::Update(Object::Volume(Box::new(volume))))

@@ -41,7 +41,7 @@ pub struct Gate {
     pub alone_from: Instant,
 }
 
-/// The wait of one task.
+/// The state of one task whose stop request is held back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held {
     pub node_id: NodeId,
@@ -166,7 +166,8 @@ impl Gate {
         node_concerned(change).filter(|_| !is_held)
     }
 
-    /// Holds `task` unless it was released before; answers whether it is held.
+    /// Holds back the stop request of `task`, unless it was released before. Returns whether it is
+    /// held back.
     fn hold(&mut self, state: &State, task: &Task, now: Instant) -> bool {
         let Some(node_id) = task.node_id.filter(|_| !self.released.contains(&task.id)) else {
             return false;
@@ -195,7 +196,8 @@ impl Gate {
         self.open(confirmed, &timeouts, now)
     }
 
-    /// `timeouts` has the drain timeout of each task with open requests.
+    /// Releases the tasks whose wait is over. `timeouts` has the drain timeout of each task with
+    /// open requests.
     fn open(
         &mut self,
         confirmed: Version,

@@ -46,9 +46,9 @@ impl SessionLease {
         Self { was_down: is_refused(state, node_id, is_going_down) }
     }
 
-    /// While the store shows the node as down, the orchestrator may replace its fenced tasks at any
-    /// moment. The node must learn of every such decision before a new lease lets it restart those
-    /// tasks.
+    /// Decides whether a heartbeat renews the lease. While the store shows the node as down, the
+    /// orchestrator may replace its fenced tasks at any moment. The node must learn of every such
+    /// decision before a new lease lets it restart those tasks.
     pub fn heartbeat(&mut self, state: &State, node_id: NodeId, is_going_down: bool) -> Renewal {
         let is_down = is_refused(state, node_id, is_going_down);
         match (std::mem::replace(&mut self.was_down, is_down), is_down) {
@@ -64,8 +64,7 @@ pub(super) fn is_refused(state: &State, node_id: NodeId, is_going_down: bool) ->
     is_going_down || state.node(node_id).is_none_or(|node| node.is_down())
 }
 
-/// The heartbeats of one session that wait for their answer: the number and the arrival of each,
-/// the oldest first.
+/// The unanswered heartbeats of one session, oldest first, each with its number and arrival time.
 ///
 /// A partitioned leader does not know immediately that there is a new leader. If it kept answering
 /// heartbeats, the nodes on its side would keep running `stop` tasks that the new leader replaces.
@@ -145,11 +144,13 @@ impl Leases for LeaseBook {
 /// last, except those already given up.
 pub fn holds_lease(state: &State, liveness: &Liveness, node: &Node, now: Instant) -> bool {
     let (lease, silence) = (state.heartbeats().lease, liveness.silence(node.id, now));
-    // A node that has signed off still forwards connections until its networks are gone.
+    // This includes a node that has announced its shutdown, because it still forwards connections
+    // until its networks are removed.
     if liveness.knows(node.id) {
         silence < lease
     } else {
-        // The manager that led before may have renewed leases for a while.
+        // Add `CONFIRMED_FOR`, because the previous leader may have kept renewing leases for that
+        // long.
         may_have_lease(node) && silence < lease + CONFIRMED_FOR
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Live {
 
 pub(super) struct Session {
     pub(super) id: SessionId,
-    /// Where the node calls from.
+    /// The IP address that the node connects from.
     pub(super) ip: IpAddr,
     pub(super) boot: Option<BootId>,
     /// The number of the last liveness check (roll call) that the node has answered.

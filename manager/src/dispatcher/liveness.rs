@@ -84,8 +84,8 @@ impl Liveness {
         self.nodes.remove(&node_id);
     }
 
-    /// Must be called regularly, `pause` after the last call; a delay does not count against any
-    /// node.
+    /// Detects stalls of this leader. It must be called regularly, `pause` after the last call. Any
+    /// extra delay is not counted towards the node timeouts.
     pub fn look(&mut self, now: Instant, pause: Duration) {
         let late = now.saturating_duration_since(self.last_look).saturating_sub(pause);
         self.last_look = now;
@@ -112,7 +112,8 @@ impl Liveness {
             .min(arrival.map_or(Duration::MAX, |arrival| self.since(arrival, now)))
     }
 
-    /// Whether the node was heard since this leader leads, and has not signed off.
+    /// Whether the node has contacted this leader during its term, and has not announced its
+    /// shutdown.
     pub fn is_in_contact(&self, node_id: NodeId) -> bool {
         self.nodes.get(&node_id).is_some_and(|contact| !contact.signed_off)
     }

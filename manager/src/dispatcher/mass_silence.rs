@@ -27,7 +27,7 @@ pub(super) struct Census {
 #[derive(Debug, Clone, Copy)]
 struct Episode {
     began: Instant,
-    /// When most nodes were last seen to be silent.
+    /// The last time at which most nodes were found unreachable.
     last_seen: Instant,
     /// The count with the most unreachable nodes.
     worst: Census,

@@ -194,12 +194,18 @@ impl Dispatcher {
         ];
         for message in farewell {
             if let Err(err) = stream.send(&message).await {
-                debug!(err = &err as &dyn std::error::Error, "node left before it was redirected");
+                debug!(
+                    err = &err as &dyn std::error::Error,
+                    "node disconnected before it was redirected to the leader"
+                );
                 return;
             }
         }
         if let Err(err) = stream.finish().await {
-            debug!(err = &err as &dyn std::error::Error, "node left before it was redirected");
+            debug!(
+                err = &err as &dyn std::error::Error,
+                "node disconnected before it was redirected to the leader"
+            );
         }
     }
 

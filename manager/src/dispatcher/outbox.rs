@@ -32,7 +32,7 @@ pub(super) struct Pending {
 }
 
 impl Outbox {
-    /// Adds without waking the session; [`Self::wake`] must follow.
+    /// Queues a task without waking the session. The caller must call [`Self::wake`] afterwards.
     pub(super) fn task_quietly(&self, id: TaskId) {
         self.pending.lock().tasks.insert(id);
     }
@@ -70,7 +70,7 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    /// Waits until there is something. Cancel-safe.
+    /// Waits until there is something to send. Cancel-safe.
     pub(super) async fn filled(&self) {
         self.wake.notified().await;
     }

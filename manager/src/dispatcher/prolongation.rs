@@ -15,7 +15,7 @@ pub(super) async fn answer(
     let refusal = |reason: &str| RpcError::new(ErrorCode::Unavailable, reason);
     let boot = term.live.lock().sessions.get(&node_id).and_then(|session| session.boot);
     if term.is_replaced(node_id, boot) || !term.record_contact(node_id, session_id) {
-        return Err(refusal("the session is over"));
+        return Err(refusal("the session has ended"));
     }
     let heartbeat = Unanswered::one();
     let confirmed = heartbeat.confirmed(&*term.context.consensus);
@@ -26,7 +26,7 @@ pub(super) async fn answer(
     let state = term.context.store.view();
     if is_refused(&state, node_id, is_going_down) {
         term.revival.notify_one();
-        return Err(refusal("the node still counts as down"));
+        return Err(refusal("the node is still marked as down"));
     }
     let fence_timeout_ms = state.heartbeats().fence_timeout.as_millis();
     Ok(LeaseProlonged { fence_timeout_ms: u64::try_from(fence_timeout_ms).unwrap_or(u64::MAX) })

@@ -34,7 +34,8 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     let mut live = term.live.lock();
     let mut list_may_differ = false;
     for change in &batch.changes {
-        // Whether the list has keys depends on the cluster.
+        // A change to the cluster object may change the list of managers, because it determines
+        // whether the list includes keys.
         list_may_differ |= change.key == ObjectKey::Cluster;
         let concerned = standstill_concerned(&state, change).into_iter();
         concerned

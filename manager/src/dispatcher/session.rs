@@ -1,4 +1,5 @@
-//! One node's session: answers its heartbeats, takes its reports, sends it its assignments.
+//! One node's session: answers the node's heartbeats, receives its reports, and sends it its
+//! assignments.
 
 use super::admission;
 use super::assignments;
@@ -31,7 +32,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// The first frame must come within this.
+/// How long to wait for the first frame of a session, the node's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that accepts no message for this long is considered gone.
@@ -41,8 +42,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// ones within this period are batched.
 const CHANGES_PERIOD: Duration = Duration::from_millis(4);
 
-/// The batch number that represents a hold among the batches that are waiting to be stored. A node
-/// numbers its status batches from 1, so they never collide with it.
+/// The batch number that stands for a hold request in the backlog of batches that are waiting to be
+/// stored. A node numbers its status batches from 1, so they never collide with this number.
 const HOLD_BATCH: u64 = u64::MAX;
 
 /// Why a session ended early.
@@ -86,7 +87,7 @@ struct Active {
     unanswered: Unanswered,
 }
 
-/// Whether the session goes on.
+/// Whether the session continues or ends.
 enum Flow {
     Continue,
     End,
@@ -104,7 +105,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     let hello = tokio::time::timeout(HELLO_TIMEOUT, stream.recv::<NodeMessage>()).await;
     let hello = hello.ok().and_then(|hello| check(&term, node_id, hello.ok()??).ok());
     let Some(NodeMessage::Hello { description, volumes }) = hello.map(Checked::into_inner) else {
-        debug!(%node_id, "a session did not start with a hello");
+        debug!(%node_id, "a session did not start with a hello message");
         return;
     };
     let state = term.context.store.view();
@@ -138,8 +139,8 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         unanswered: Unanswered::default(),
         term: Arc::clone(&term),
     };
-    // The view is dropped here, because it would keep every object of this moment in memory for as
-    // long as the session lasts.
+    // Drop the view of the store now. Otherwise it would keep the current version of every object
+    // in memory for as long as the session lasts.
     drop(state);
     active.backlog.describe(description, volumes);
     active.write_backlog();
@@ -183,9 +184,9 @@ async fn refusal_of_machine(
     match admission::decide(term, node_id, applicant?).await {
         Ok(Admission::Granted { .. }) => None,
         Ok(Admission::Refused) => Some(ManagerMessage::Cloned),
-        Ok(Admission::Pending) => {
-            Some(ManagerMessage::Closed("the node may still run on another machine".to_owned()))
-        }
+        Ok(Admission::Pending) => Some(ManagerMessage::Closed(
+            "the node may still be running on another machine".to_owned(),
+        )),
         Err(failure) => Some(ManagerMessage::Closed(failure.error.message)),
     }
 }
@@ -228,7 +229,8 @@ fn record_refusal(term: &Term, node_id: NodeId, description: NodeDescription, re
 
 async fn dismiss(node_id: NodeId, mut stream: RpcStream, farewell: &ManagerMessage) {
     if let Err(err) = stream.send(farewell).await.and(stream.finish().await) {
-        debug!(%node_id, err = &err as &dyn std::error::Error, "the node left before it was notified");
+        debug!(%node_id, err = &err as &dyn std::error::Error, "the node disconnected before it \
+             was notified");
     }
     // A node reads the rejection only after it has sent its whole hello, which may be larger than
     // its flow control window.
@@ -313,8 +315,8 @@ impl Active {
         .await
     }
 
-    /// Sends what the outbox holds. Contents come from the newest view, so that nothing older ever
-    /// follows something newer.
+    /// Sends the messages that are queued in the outbox. Their contents are read from the newest
+    /// view of the store, so that the node never receives older state after newer state.
     async fn flush(&mut self) -> Result<Flow, SessionError> {
         if let Some(sent_at) = self.changes_sent_at {
             tokio::time::sleep_until(sent_at + CHANGES_PERIOD).await;
@@ -403,12 +405,15 @@ impl Active {
 
     async fn take(&mut self, message: Checked<NodeMessage>) -> Result<Flow, SessionError> {
         if !self.term.record_contact(self.node_id, self.id) {
-            // The reason is in the outbox.
+            // This session was replaced. Flush the outbox, which contains the reason for closing
+            // it, and end.
             return self.flush().await.map(|_| Flow::End);
         }
         match message.into_inner() {
             NodeMessage::Hello { .. } => {
-                return Err(SessionError::Protocol("a second hello in one session"));
+                return Err(SessionError::Protocol(
+                    "received a second hello message in one session",
+                ));
             }
             NodeMessage::Heartbeat { .. } if self.term.is_replaced(self.node_id, self.boot) => {
                 // The agent learns the decision when it asks for its next session.
@@ -480,7 +485,7 @@ impl Active {
         Ok(renewal != Renewal::Refused)
     }
 
-    /// Hands the writer as much of the backlog as the node's budget allows.
+    /// Passes as much of the backlog to the writer as the node's write budget allows.
     fn write_backlog(&mut self) {
         let context = &self.term.context;
         let state = context.store.view();

@@ -22,7 +22,7 @@ pub(super) struct Term {
     pub(super) live: Arc<Mutex<Live>>,
     pub(super) gate: SharedGate,
     pub(super) writer: Writer,
-    /// How many roll calls were made.
+    /// The number of liveness checks (roll calls) that were sent so far.
     pub(super) roll_calls: AtomicU64,
     /// Wakes the watchdog when a node that the store does not show as ready is heard from.
     pub(super) revival: Notify,
@@ -68,7 +68,7 @@ impl Term {
         number
     }
 
-    /// Session `id` has answered the roll call with this number.
+    /// Records that session `id` has answered the liveness check (roll call) with this number.
     pub(super) fn record_answer(&self, node_id: NodeId, id: SessionId, number: u64) {
         let mut live = self.live.lock();
         if let Some(session) = live.sessions.get_mut(&node_id).filter(|it| it.id == id) {
@@ -91,7 +91,7 @@ impl Term {
         self.live.lock().down_reports.get(&node_id).is_some_and(Receipt::is_pending)
     }
 
-    /// Whether the drain gate holds the task's stop request back.
+    /// Whether the drain gate is delaying the request to stop the task.
     pub(super) fn holds(&self, state: &State, task: &Task) -> bool {
         self.gate.with(|gate| gate.holds(state, task, Instant::now()))
     }

@@ -40,9 +40,9 @@ struct Memory {
     /// The encoded size of all proposals.
     bytes: AtomicUsize,
     has_quorum: AtomicBool,
-    /// No entry commits while a test holds this.
+    /// Simulates a stalled disk: no entry commits while a test holds this lock.
     disk: tokio::sync::Mutex<()>,
-    /// When the majority was last heard, unless it is heard all the time.
+    /// When the leader last had contact with a majority. `None` simulates continuous contact.
     heard_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     leadership: watch::Sender<Leadership>,
 }
@@ -191,13 +191,13 @@ impl Fixture {
         });
         let running = dispatcher.clone();
         let running = shoal_spawn::spawn(async move { running.run().await });
-        // The paused clock moves only once everything else waits.
+        // With a paused clock, this sleep returns only once all other tokio tasks are idle.
         tokio::time::sleep(Duration::from_millis(1)).await;
         Self { consensus, store, dispatcher, _running: running }
     }
 
-    /// Makes tasks and binds them to their nodes, which are ready for the occasion, in one entry
-    /// each.
+    /// Creates the tasks in one log entry, and assigns them to their nodes in another. Nodes that
+    /// don't accept tasks are marked ready for that purpose.
     async fn create(&self, tasks: impl IntoIterator<Item = Task>) {
         let tasks: Vec<_> = tasks.into_iter().collect();
         let mut created = Vec::new();
@@ -233,7 +233,7 @@ impl Fixture {
         })
     }
 
-    /// The node's end of a stream whose other end is served by `serve`.
+    /// Creates a stream, runs `serve` on the manager's end, and returns the node's end.
     fn serve<F: Future<Output = ()> + Send + 'static>(
         &self,
         node_id: NodeId,
@@ -483,7 +483,8 @@ async fn a_held_node_is_not_declared_down() {
     tokio::time::timeout(Duration::from_secs(5), wait).await.expect("the node ends its hold");
 }
 
-/// The answer to a hold is a lease, which would start the fenced tasks that were replaced.
+/// Confirming a hold grants a lease. A node that got the lease before its assignments would start
+/// fenced tasks that have already been replaced.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_down_gets_all_assignments_before_its_hold_is_confirmed() {
     let fixture = Fixture::new(1).await;
@@ -542,7 +543,8 @@ async fn the_new_leader_of_a_large_cluster_waits_for_as_long_as_nodes_arrive() {
     fixture.consensus.propose(vec![update]).await.unwrap();
     fixture.consensus.leadership.send_replace(Leadership::Leader { term: 2 });
     let elected_at = tokio::time::Instant::now();
-    // Only a node's first session counts, or one node could put the decision off for ever.
+    // Two nodes connect twice each. Only a node's first session extends the wait for the missing
+    // node; otherwise one node could keep it from ever being declared down.
     for (second, node) in [(2, nodes[0]), (5, nodes[1]), (7, nodes[0]), (9, nodes[1])] {
         tokio::time::sleep_until(elected_at + Duration::from_secs(second)).await;
         fixture.session(node).await;
@@ -617,7 +619,7 @@ async fn a_late_majority_confirms_only_the_heartbeats_of_its_time() {
         tokio::time::sleep_until(after(millis)).await;
         stream.send(&NodeMessage::Heartbeat { sequence }).await.unwrap();
     }
-    // This answer has taken a second, and is the last one.
+    // Simulate the last response from the majority, which arrives with a delay of one second.
     tokio::time::sleep_until(after(1_500)).await;
     *fixture.consensus.heard_at.lock() = Some(after(500));
     let mut answered = Vec::new();

@@ -64,7 +64,8 @@ pub fn outcomes(state: &State, liveness: &Liveness, now: Instant) -> Vec<StoreAc
     check.outcomes(None, &mut BTreeMap::new())
 }
 
-/// Queues the decisions, and notes which nodes they declare down. False: the queue is full.
+/// Queues the decisions, and records which nodes they declare down. Returns false if the queue is
+/// full.
 fn report(term: &Term, live: &mut Live, actions: Vec<StoreAction>) -> bool {
     let mut down = Vec::new();
     for action in &actions {
@@ -86,9 +87,10 @@ fn report(term: &Term, live: &mut Live, actions: Vec<StoreAction>) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NodeLiveness {
     Ready,
-    /// This leader has not heard the node yet.
+    /// This leader has had no contact with the node yet.
     NoContact,
-    /// The node would be down, but most nodes are unreachable.
+    /// The node has exceeded the node timeout, but is not declared down, because most nodes are
+    /// unreachable.
     Spared,
     Down,
 }
@@ -153,7 +155,8 @@ impl<'a> LivenessCheck<'a> {
         })
     }
 
-    /// The statuses to write. `reported` remembers decisions until the store shows them.
+    /// Returns the node statuses to write. `reported` tracks the decisions that are queued but not
+    /// in the store yet.
     fn outcomes(
         &self,
         outage: Option<Census>,
@@ -190,7 +193,8 @@ impl<'a> LivenessCheck<'a> {
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
             return (!is_in_contact && is_late).then_some(NodeLiveness::NoContact);
         }
-        // Another decision may have been on its way into the store when the node came back.
+        // Mark a connected node as ready again. It can be stored in another state if that decision
+        // was still being committed when the node reconnected.
         (is_in_contact && silence < ALIVE_SILENCE_MAX * slowdown).then_some(NodeLiveness::Ready)
     }
 

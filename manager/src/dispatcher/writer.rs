@@ -20,7 +20,7 @@ const REPORTS_WAITING_BYTES_MAX: u32 = 16 << 20;
 /// The pause before an entry that could not be committed is proposed again.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
-/// Something to be written.
+/// A set of actions that is queued for the store.
 pub(super) struct Report {
     pub(super) actions: Vec<StoreAction>,
     /// The outbox and batch number to acknowledge once the batch is in the store.
@@ -33,7 +33,7 @@ pub(super) struct Report {
 pub(super) struct Receipt(Weak<OwnedSemaphorePermit>);
 
 impl Receipt {
-    /// Whether the report is still on its way into the store.
+    /// Whether the report has not been written to the store yet.
     pub(super) fn is_pending(&self) -> bool {
         self.0.strong_count() > 0
     }
@@ -57,7 +57,8 @@ impl Writer {
         (Self { sender, capacity }, Queue(receiver))
     }
 
-    /// Queues without waiting: a session must go on answering heartbeats. False: the queue is full.
+    /// Queues a report without waiting, because a session must keep answering heartbeats. Returns
+    /// false if the queue is full.
     pub(super) fn report(&self, report: Report) -> bool {
         self.report_with_receipt(report).is_some()
     }
@@ -74,7 +75,8 @@ impl Writer {
         });
         if receipt.is_none() {
             warn!(
-                "too many reports wait to be written; one was dropped, and its node will resend it"
+                "too many status reports are waiting to be written; one was dropped, and its node \
+                 will resend it"
             );
         }
         receipt
@@ -109,7 +111,7 @@ impl Queue {
     }
 }
 
-/// Writes all of `actions`; false once this manager does not lead any more.
+/// Writes all of `actions`. Returns false if this manager has lost the leadership.
 async fn write(context: &Context, actions: &[StoreAction]) -> bool {
     let mut rest = actions;
     let mut piece_max = ACTIONS_PER_COMMAND_MAX;

@@ -14,21 +14,22 @@ const TOKEN_BYTES_MAX: usize = 1024;
 /// Why these settings can't be used to call a provider or a CA.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// The name is not repeated, because a user may have given the token itself.
+    /// The message omits the secret's name, because the user may have passed the token itself by
+    /// mistake.
     #[error(
-        "the secret for the provider's token does not exist: give the name of a secret, which \
-         `shoal secret create` makes, and not the token"
+        "the secret for the provider's token does not exist: specify the name of a secret (see \
+         `shoal secret create`), not the token itself"
     )]
     NoTokenSecret,
     #[error("the secret `{name}` does not exist")]
     NoSecret { name: String },
-    #[error("the secret `{name}` does not hold a key in Base64")]
+    #[error("the secret `{name}` does not contain a key in Base64")]
     NoKey { name: String },
-    #[error("the secret `{name}` must hold only the token, as one word")]
+    #[error("the secret `{name}` must contain only the token, without spaces")]
     NoToken { name: String },
     #[error("the provider's API must be an http or https URL without a query or a password")]
     Url,
-    #[error("the directory's roots must be certificates in PEM, without a key")]
+    #[error("the root certificates for the ACME directory must be in PEM format, without a key")]
     Roots,
 }
 

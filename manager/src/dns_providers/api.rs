@@ -23,7 +23,7 @@ const PAGES_MAX: u64 = 100;
 /// at full speed.
 const RESERVED_REQUESTS: u64 = 100;
 
-/// What differs between the APIs.
+/// The parameters that differ between the providers' APIs.
 pub(super) struct Dialect {
     pub(super) name: &'static str,
     pub(super) url: &'static str,
@@ -41,7 +41,7 @@ pub(super) struct Dialect {
     pub(super) busy_codes: &'static [&'static str],
 }
 
-/// What all users of one token share.
+/// The state that all clients with the same API token share.
 #[derive(Default)]
 pub(super) struct Account {
     limit: Mutex<Limit>,
@@ -50,10 +50,10 @@ pub(super) struct Account {
     pub(super) zones: tokio::sync::Mutex<Option<(Instant, Vec<Zone>)>>,
 }
 
-/// One API, with one token.
+/// A client for one provider's API, with one token.
 pub(super) struct Api {
     pub(super) dialect: &'static Dialect,
-    /// Without a slash at its end.
+    /// The base URL, without a trailing slash.
     pub(super) url: String,
     pub(super) token: String,
     pub(super) urgency: Urgency,
@@ -73,7 +73,7 @@ impl Api {
         sleep(turn.map_err(|retry_after| self.limited(retry_after))?).await;
         let (head, body) = match timeout(REQUEST_TIMEOUT, self.send(method, path, body)).await {
             Ok(Ok(answer)) => answer,
-            // The outermost error of a connection only repeats the request.
+            // Report the error's source, because the outermost error only repeats the request.
             Ok(Err(err)) => {
                 return Err(
                     self.unavailable(&chain(std::error::Error::source(&err).unwrap_or(&err)))
@@ -176,7 +176,7 @@ impl Api {
         if status.is_server_error() || dialect.busy_codes.contains(&code.as_str()) {
             Err(ProviderError::Unavailable { provider, cause: reason })
         } else if is_denied || dialect.denied_codes.contains(&code.as_str()) {
-            let reason = format!("{reason}; check the token and its rights");
+            let reason = format!("{reason}; check the token and its permissions");
             Err(ProviderError::Denied { provider, reason })
         } else {
             Err(ProviderError::Refused { provider, code, reason })

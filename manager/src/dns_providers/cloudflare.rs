@@ -30,8 +30,8 @@ const RECORD_IS_GONE: &[&str] = &["81044"];
 const AUTOMATIC: u64 = 1;
 const AUTOMATIC_TTL: Duration = Duration::from_secs(300);
 
-/// Active zones come last, so they take precedence over a zone of the same name that is pending or
-/// has moved.
+/// Lists the zones, with the active ones last, so that they take precedence over a zone of the same
+/// name that is pending or has moved.
 pub(super) async fn zones(api: &Api) -> Result<Vec<Zone>, ProviderError> {
     let mut listed = api.list("/zones?per_page=50", "result").await?;
     listed.sort_by_key(|zone| zone["status"] == "active");

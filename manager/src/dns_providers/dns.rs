@@ -1,4 +1,4 @@
-//! The one interface to the providers of DNS.
+//! The common interface to all DNS providers.
 
 use super::access::{dns_provider, roots, secret_key, token};
 use super::api::{Account, Api, Dialect};
@@ -33,7 +33,7 @@ const NO_ZONE_AGE_MAX: Duration = Duration::from_secs(15);
 /// the cache.
 #[derive(Clone, Default)]
 pub struct Providers {
-    /// By a hash of the API's URL and the token.
+    /// The cached state of each token, keyed by a hash of the API's URL and the token.
     accounts: Arc<Mutex<BTreeMap<Vec<u8>, Arc<Account>>>>,
 }
 
@@ -161,8 +161,8 @@ impl Dns {
     /// first added and then removed, so that the name always has an address. Only a CNAME is
     /// removed first, because it can't coexist with other records.
     ///
-    /// To keep a name behind Cloudflare's proxy, give new addresses the `is_proxied` that
-    /// [`Self::list`] has shown. A proxied record's life is always 300 s.
+    /// To keep a name behind Cloudflare's proxy, give new addresses the `is_proxied` value that
+    /// [`Self::list`] has returned. A proxied record's TTL is always 300 s.
     pub async fn change(
         &self,
         zone: &Zone,
@@ -200,8 +200,9 @@ impl Dns {
         Err(ProviderError::AliasLoop { name: name.to_owned() })
     }
 
-    /// The nearest wildcard above `name` in the zone that has addresses or an alias, with those
-    /// records. DNS applies it to `name` only if neither that nor a name between them exists.
+    /// Returns the nearest wildcard above `name` in the zone that has address or CNAME records,
+    /// together with those records. DNS applies the wildcard to `name` only if neither `name` nor a
+    /// name between the two exists.
     pub async fn wildcard_above(
         &self,
         zone: &Zone,
@@ -241,7 +242,8 @@ impl Dns {
     }
 }
 
-/// The zone of `name` in the account's list. `listing` runs only if that list is too old.
+/// Finds the zone of `name` in the account's cached list of zones. `listing` runs only if that list
+/// is too old.
 async fn listed_zone(
     api: &Api,
     name: &str,

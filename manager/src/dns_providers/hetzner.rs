@@ -47,7 +47,8 @@ struct RecordSet {
 }
 
 impl Hetzner {
-    /// The answer to `GET`, within 25 s. `path` is like `/floating_ips/4711`, and may have a query.
+    /// Sends a `GET` request, and returns the response within 25 s. `path` is like
+    /// `/floating_ips/4711`, and may have a query.
     pub async fn get(&self, path: &str) -> Result<Value, ProviderError> {
         self.api.call(Method::GET, path, None).await
     }
@@ -67,10 +68,14 @@ impl Hetzner {
             match action["status"].as_str() {
                 Some("success") => return Ok(()),
                 Some("running") if begun.elapsed() < ACTION_WAIT_MAX => {}
-                Some("running") => return Err(self.api.unavailable("its action does not end")),
+                Some("running") => {
+                    return Err(self.api.unavailable("the API action did not finish in time"));
+                }
                 Some("error") => {
                     let message = action["error"]["message"].as_str().unwrap_or_default();
-                    return Err(self.api.unavailable(&format!("its action has failed: {message}")));
+                    return Err(self
+                        .api
+                        .unavailable(&format!("the API action has failed: {message}")));
                 }
                 _ => return Err(self.api.malformed()),
             }
@@ -80,7 +85,7 @@ impl Hetzner {
         }
     }
 
-    /// A secondary zone is a copy of another server's, and takes no changes.
+    /// Lists the zones, except secondary ones, which are read-only copies of another server's zone.
     pub(super) async fn zones(&self) -> Result<Vec<Zone>, ProviderError> {
         let listed = self.list("zones").await?;
         let read = |zone: &Value| {

@@ -4,7 +4,8 @@
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// A request waits this long for its turn. One that would wait longer fails.
+/// The maximum time that a request waits for the rate limiter. A request that would have to wait
+/// longer fails.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -72,7 +73,7 @@ impl Limit {
     }
 }
 
-/// The seconds in a header `Retry-After`, which holds a number or a date.
+/// Parses a `Retry-After` header, which contains a number or a date, into a delay in seconds.
 pub(crate) fn retry_after_seconds(header: &str) -> Option<u64> {
     let date = || httpdate::parse_http_date(header).ok()?.duration_since(SystemTime::now()).ok();
     header.trim().parse().ok().or_else(|| Some(date()?.as_secs()))

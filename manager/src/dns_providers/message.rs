@@ -57,7 +57,7 @@ impl Answer {
     }
 }
 
-/// Where the name points, if its records make it an alias.
+/// Returns the target of the CNAME among `records`, if there is one.
 pub(super) fn alias_in(records: &[Record]) -> Option<String> {
     records.iter().find_map(|record| match &record.data {
         RecordData::Alias(target) => Some(target.clone()),
@@ -85,7 +85,7 @@ pub(super) fn type_of(data: &RecordData) -> u16 {
     }
 }
 
-/// A record on the wire.
+/// Encodes a record in DNS wire format.
 pub(super) fn wire_record(
     name: &str,
     class: u16,
@@ -107,12 +107,12 @@ pub(super) fn wire_record(
     Ok([wire_name(name)?, words(&[kind, class]), ttl, words(&[count(&value)?]), value].concat())
 }
 
-/// A name in its canonical form on the wire.
+/// Encodes a name in canonical DNS wire format.
 pub(super) fn wire_name(text: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for label in canonical(text).split('.') {
         if !(1..64).contains(&label.len()) || text.len() > 254 {
-            return Err(io::Error::other(format!("`{text}` is not a name that DNS can hold")));
+            return Err(io::Error::other(format!("`{text}` is not a valid DNS name")));
         }
         bytes.push(label.len() as u8);
         bytes.extend(label.bytes());
@@ -150,5 +150,5 @@ fn read_record(record: &ResourceRecord<'_>) -> Option<Record> {
 }
 
 fn malformed() -> io::Error {
-    io::Error::other("its answer is no DNS message")
+    io::Error::other("its response is not a DNS message")
 }

@@ -1,5 +1,5 @@
-//! Asks the machine's resolvers directly. The C library can look up only addresses, and prefers
-//! `/etc/hosts`, which nobody else sees.
+//! Queries the machine's resolvers directly. The C library can look up only addresses, and prefers
+//! `/etc/hosts`, whose entries other machines don't see.
 
 use super::error::ProviderError;
 use super::message::{Answer, NO_ERROR, NO_SUCH_NAME, TYPE_A, TYPE_AAAA, question};
@@ -23,7 +23,7 @@ pub(super) async fn lookup(name: &str, kind: u16) -> Result<Vec<Record>, Provide
     let answer = first_answer(&read_resolvers("/etc/resolv.conf").await, name, kind).await;
     answer.map(|answer| answer.records).ok_or_else(|| ProviderError::Unavailable {
         provider: "the leader's resolver".to_owned(),
-        cause: format!("it gives no answer about `{name}`"),
+        cause: format!("it returned no response for `{name}`"),
     })
 }
 
@@ -56,7 +56,8 @@ async fn read_resolvers(path: &'static str) -> Vec<IpAddr> {
     resolvers_in(&read.ok().and_then(Result::ok).unwrap_or_default())
 }
 
-/// The addresses in a `resolv.conf`. Without any, resolvers are expected on this machine.
+/// Returns the name server addresses in a `resolv.conf`. If it lists none, the resolver is assumed
+/// to run on this machine.
 fn resolvers_in(text: &str) -> Vec<IpAddr> {
     let address = |line: &str| -> Option<IpAddr> {
         line.trim().strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok()

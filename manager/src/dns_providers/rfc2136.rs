@@ -89,7 +89,7 @@ impl Server {
         Ok(found)
     }
 
-    /// The server makes the whole change or none of it.
+    /// Changes the records of a name. The server applies the change atomically.
     pub(super) async fn change(
         &self,
         zone: &Zone,
@@ -123,7 +123,8 @@ impl Server {
         }
     }
 
-    /// Returns the response code, unless that says that the key is not accepted.
+    /// Sends a signed update, and returns the response code. A code that means that the key was
+    /// rejected is returned as an error.
     async fn update(
         &self,
         zone: &Zone,
@@ -145,7 +146,8 @@ impl Server {
             REFUSED | NOT_AUTHORIZED => Err(ProviderError::Denied {
                 provider: self.name(),
                 reason: format!(
-                    "it refused the update: check the name, algorithm, secret and rights of the key `{}`",
+                    "it refused the update: check the name, algorithm, secret and permissions of \
+                     the key `{}`",
                     self.signer.name
                 ),
             }),
@@ -168,7 +170,7 @@ impl Server {
     }
 
     fn failed(&self, code: u8) -> ProviderError {
-        let cause = format!("it answered with code {code}");
+        let cause = format!("it responded with code {code}");
         ProviderError::Unavailable { provider: self.name(), cause }
     }
 }

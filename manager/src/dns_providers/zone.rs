@@ -35,7 +35,7 @@ impl Zone {
     }
 }
 
-/// A name in lower case, without the last dot.
+/// Returns the name in lower case, without a trailing dot.
 pub(super) fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
@@ -47,7 +47,7 @@ pub(super) fn is_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(|label| label == "*" || is_label(label))
 }
 
-/// The value as a zone file has it.
+/// Formats a record's value in zone file syntax.
 pub(super) fn format_value(data: &RecordData) -> String {
     match data {
         RecordData::Address(address) => address.to_string(),
@@ -59,7 +59,8 @@ pub(super) fn format_value(data: &RecordData) -> String {
     }
 }
 
-/// Reads a value of an API. `None` for other types than those of [`RecordData`].
+/// Parses a record value that an API has returned. Returns `None` for types other than those of
+/// [`RecordData`].
 pub(super) fn parse_value(kind: &str, value: &str) -> Option<RecordData> {
     match kind {
         "A" | "AAAA" => value.parse().ok().map(RecordData::Address),

@@ -1,4 +1,4 @@
-//! The one mapping from a change of the store to its event. Pure.
+//! Maps each change of the store to its event. The functions here are pure.
 //!
 //! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's
 //! volumes. So the history still shows what happened on a node that has died.
@@ -86,7 +86,8 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
     }
     if let Some(exit) = exit {
         event = event.with("exitCode", exit.exit_code.to_string());
-        // The report may come much later than the exit, as after a time without a leader.
+        // Include the exit time, because the report may arrive much later than the exit, for
+        // example after a period without a leader.
         event = event.with("exitedAt", exit.at.rfc3339());
         if status.ready {
             event = event.with("readyAgain", "true");
@@ -108,7 +109,8 @@ fn of_task(old: Option<&Task>, task: &Task, time: Timestamp) -> Option<Event> {
     Some(event)
 }
 
-/// Whether a task has left the rotation by failing its checks, or is back after some trouble.
+/// Returns `unready` if the task has left load balancing by failing its checks, or `ready` if it
+/// has become ready again after flapping or a restart.
 fn readiness(was: &TaskStatus, status: &TaskStatus) -> Option<&'static str> {
     match (was.ready, status.ready) {
         (true, false) if status.message == TaskStatus::UNREADY => Some("unready"),
@@ -195,7 +197,8 @@ fn of_condition(condition: &Condition, exists: bool, time: Timestamp) -> Event {
     }
 }
 
-/// The event about a service, a node, a network, a secret or a config, as Docker has it.
+/// Returns the Docker-compatible event for a change to a service, a node, a network, a secret or a
+/// config.
 fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
     let (kind, id, name) = match change.newest()? {
         Entity::Service(service) => {
@@ -225,8 +228,13 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
             let reason = new.automation.note_since(&old.automation);
             // The text of a problem may quote a registry, so the event gets a fixed text instead.
-            let stalled =
-                || format!("its automation has stalled: see `shoal svc explain {}`", new.spec.name);
+            let stalled = || {
+                format!(
+                    "its autoscaling or automatic image update has stalled: see `shoal svc \
+                     explain {}`",
+                    new.spec.name
+                )
+            };
             let reason =
                 reason.map(|note| if note.is_problem { stalled() } else { note.text.clone() });
             let reason = reason.or_else(|| move_note(old, new)).or_else(|| outcome_note(old, new));
@@ -267,9 +275,10 @@ fn move_note(old: &Service, new: &Service) -> Option<String> {
         Some(Move { to, .. }) if before.current.is_none() => {
             Some(format!("a task is moving to node `{to}`, which suits it better"))
         }
-        None if after.failure.is_some() && after.failure != before.failure => {
-            Some(format!("a move was given up: see `shoal svc explain {}`", new.spec.name))
-        }
+        None if after.failure.is_some() && after.failure != before.failure => Some(format!(
+            "the move of a task was abandoned: see `shoal svc explain {}`",
+            new.spec.name
+        )),
         Some(_) | None => None,
     }
 }

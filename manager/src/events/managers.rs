@@ -1,4 +1,4 @@
-//! Events about the managers themselves: who leads, and who can be reached.
+//! Events about the managers themselves: changes of the leader, and of each manager's reachability.
 
 use super::changes::swarm_event;
 use super::sink::EventSink;
@@ -81,7 +81,8 @@ fn manager_events(
 mod tests {
     use super::*;
 
-    /// `managers` has a letter for each: it is the `L`eader, `r`eachable, or `s`ilent.
+    /// `managers` has one letter per manager: `L` for the leader, `r` for reachable, or `s` for
+    /// unreachable.
     fn check(reported: &mut Reported, leads: bool, managers: &str, expected: &[&str]) {
         let members = (1..).zip(managers.chars()).map(|(number, letter): (u64, char)| Member {
             raft_id: shoal_model::RaftNodeId(number),

@@ -1,6 +1,6 @@
 //! The events of the cluster, as one manager sees them.
 //!
-//! No event holds the text of an error, because that may quote a password.
+//! No event contains the text of an error, because that text may quote a password.
 //!
 //! * `changes`: the one mapping from a change of the store to its event. Pure.
 //! * `managers`: changes of leadership and reachability, which are not in the store.

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use shoal_model::monitoring::event::Event;
 
-/// Takes the events of a manager.
+/// Receives the events of a manager.
 #[async_trait]
 pub trait EventSink: Send + Sync {
     /// Shows an event to the clients that listen on this node. It must not block.

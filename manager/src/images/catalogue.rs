@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(super) struct Catalogue {
     /// Each node's images, with the ticket of the stream that reported the list.
     lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
-    /// Under each digest, what each node has of it: one entry for each platform.
+    /// For each digest, the nodes that have the image, with one entry per platform.
     holders: BTreeMap<Digest, BTreeMap<NodeId, Vec<Arc<HeldImage>>>>,
 }
 
@@ -27,7 +27,7 @@ impl Catalogue {
                 let known =
                     self.holders.entry(digest.clone()).or_default().entry(node).or_default();
                 known.retain(|other| other.pin.platform != held.pin.platform);
-                // A node that lies must not make this list long.
+                // Bound the list, so that a node that reports false platforms can't make it grow.
                 known.truncate(PLATFORMS_PER_IMAGE_MAX - 1);
                 known.push(Arc::clone(&held));
             }

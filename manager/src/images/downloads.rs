@@ -46,8 +46,8 @@ struct Member {
 }
 
 impl Downloads {
-    /// A worker may have the images of its tasks. `tags` are the image's, for tasks that have no
-    /// digest.
+    /// Whether the node may download the image. A worker may download the images of its own tasks.
+    /// `tags` are the image's tags, which are matched against tasks that specify no digest.
     pub(super) fn permits(
         &self,
         state: &State,
@@ -82,9 +82,9 @@ impl Downloads {
         });
     }
 
-    /// A node pulls from the registry if no origin is left for it. Origins that stall or lie are
-    /// not detected here. Instead, nodes that make no progress are also sent to the registry, one
-    /// at a time.
+    /// Returns the node's download plan. A node pulls from the registry if no origin is left for
+    /// it. Origins that stall or send false data are not detected here. Instead, nodes that make no
+    /// progress are also sent to the registry, one at a time.
     pub(super) fn guide(
         &mut self,
         (state, catalogue): (&State, &Catalogue),
@@ -97,7 +97,7 @@ impl Downloads {
         let key = (want.image.clone(), machine.to_owned());
         let wants = self.downloads.values().filter(|download| download.members.contains_key(&node));
         if !self.downloads.contains_key(&key) && wants.count() >= WANTS_PER_NODE_MAX {
-            let reason = format!("the node is getting {WANTS_PER_NODE_MAX} images already");
+            let reason = format!("the node is already downloading {WANTS_PER_NODE_MAX} images");
             return Err(RpcError::new(ErrorCode::ResourceExhausted, reason));
         }
         // A task without a digest gets the image only from nodes that know it by the same tag.

@@ -16,7 +16,7 @@ use shoal_rules::requests::stack::{earlier, last_good};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Classifies what `node` holds.
+/// Classifies the releases and build caches that `node` has.
 pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> StackLeftovers {
     let of_tasks: Vec<_> = task_images(state, node).map(|name| name.to_string()).collect();
     let stacks = state.stacks().map(|stack| stack.name.as_str());
@@ -43,10 +43,10 @@ pub(super) fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
     claims(state).into_iter().map(|(spec, _)| spec)
 }
 
-/// Why the store refers to an image, the weakest reason first.
+/// The reasons why the store refers to an image, ordered from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
-    /// A version in a history, created at this time, has the image.
+    /// The image is used by a version in a history. The timestamp is that version's creation time.
     History(Timestamp),
     /// The image is running, is about to run, or is the previous release.
     Needed,
@@ -80,7 +80,7 @@ fn claims(state: &State) -> Vec<(&ServiceSpec, Claim)> {
     all
 }
 
-/// What the store refers to.
+/// The stacks, services and images that the store refers to.
 #[derive(Default)]
 struct Uses<'a> {
     stacks: BTreeSet<&'a str>,
@@ -131,7 +131,8 @@ impl<'a> Uses<'a> {
                 *newest = image.tagged.max(*newest);
             }
         }
-        // A tag may be that of a base image, or of a release that is still to come.
+        // Keep a tagged image unless it is outdated or has no owner, because it may be a base
+        // image, or a release that has not been deployed yet.
         let is_kept = |image: &StackImage, service: &str| {
             image.tags.iter().any(|tag| {
                 let newest = released.get(&tag.repository()).copied().flatten();

@@ -297,7 +297,8 @@ impl Tracker {
                 () = self.context.cancel.cancelled() => break Ok(()),
             }
         };
-        // A manager that no longer leads has forgotten everything.
+        // Remove the node's list. An error is ignored, because a manager that has lost the
+        // leadership has already discarded all lists.
         drop(self.with(|term, _, _| {
             term.catalogue.forget(caller, ticket);
             Ok(())

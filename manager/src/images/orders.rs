@@ -33,7 +33,8 @@ pub(super) fn orders(
     }
     let running: BTreeSet<_> =
         task_images(state, node).filter_map(|reference| reference.digest().cloned()).collect();
-    // This reads every service, and is needed only for a last copy.
+    // Computed lazily, because it reads every service, and is needed only for the last copy of an
+    // image.
     let releases = LazyCell::new(|| Releases::of(state));
     for held in
         borrowed.into_iter().filter(|held| !held.digests().any(|digest| running.contains(digest)))
@@ -189,7 +190,7 @@ fn missing_copy(
     stranded.filter(|_| !has_safe_platform)
 }
 
-/// The node that has the image for this architecture, if exactly one has.
+/// Returns the node that has the image for this architecture, if exactly one node has it.
 fn only_holder(catalogue: &Catalogue, digest: &Digest, machine: &str) -> Option<NodeId> {
     let holders = catalogue.holders(digest);
     let mut holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
@@ -213,7 +214,8 @@ fn spare_keeper(
     })
 }
 
-/// How much services need the image, and one of their names for it.
+/// Returns the strongest need that any service has for the image, and one of the names by which
+/// services refer to it.
 fn need_of(state: &State, digest: &Digest) -> Option<(Need, Reference)> {
     state.images_pinned_to(digest).map(|image| (image.need, image.name)).max()
 }

@@ -1,4 +1,5 @@
-//! Tables for names, guides and orders. Nodes 1 and 2 are managers, 3 to 5 are workers.
+//! Table-driven tests of name resolution, download plans and image directives. Nodes 1 and 2 are
+//! managers, 3 to 5 are workers.
 
 use super::catalogue::Catalogue;
 use super::downloads::Downloads;
@@ -74,10 +75,11 @@ fn cluster(label: &str) -> State {
     state
 }
 
-/// `3aM`: node 3 has image `a` as `web`, Made, Pulled or Copied. With `p` or `c` it is borrowed,
-/// and has no tag. A digit may follow for the time of the name. The images `a` and `A` differ only
-/// in their age. The image `x` is for another platform than the nodes'. The image `z` has a name
-/// that no service uses.
+/// Builds a catalogue from codes such as `3aM`: node 3 has image `a` under the name `web`. The
+/// third character is the image's origin: `M` (built), `P` (pulled) or `C` (copied). With a
+/// lowercase `p` or `c` the image is borrowed, and has no tag. An optional digit is the time at
+/// which it was tagged. The images `a` and `A` differ only in their age. The image `x` is for
+/// another platform than the nodes'. The image `z` has a name that no service uses.
 fn catalogue(holdings: &str) -> Catalogue {
     let mut catalogue = Catalogue::default();
     for number in 1..=5 {
@@ -134,7 +136,8 @@ fn name_goes_to_the_most_trusted_claim() {
     check("", "1aM3 2bM2 3cM1", Some((Priority::MadeOnManager, "1")));
     check(BUILDER_LABEL, "1aM1 3bM3 4cM2", Some((Priority::MadeOnManager, "3")));
     check(BUILDER_LABEL, "3bM1 4cM2", Some((Priority::MadeOnWorker, "4")));
-    // Any other worker's newer image is neither hidden nor believed.
+    // A newer image on a worker that is not a builder is listed as a candidate, but does not
+    // supersede the manager's image.
     check("", "1aM1 3bM2", Some((Priority::MadeOnManager, "13")));
     check("", "1aM1 3AM2", Some((Priority::MadeOnManager, "1")));
     check("", "1aM1 3bM2 4cp", Some((Priority::MadeOnManager, "1")));
@@ -242,7 +245,8 @@ fn one_node_at_a_time_is_sent_to_the_registry() {
         "",
         &[(0, 3, Able, "new leader", false), (1, 4, Fetching, "", true), (2, 3, Able, "", false)],
     );
-    // The fetcher fails, or dies.
+    // The node that pulls from the registry fails, or stops responding, and another node takes
+    // over.
     play("", &[(0, 3, Able, "", true), (1, 3, Unable, "", false), (2, 4, Able, "", true)]);
     play("", &[(0, 3, Able, "", true), (2_999, 4, Able, "", false), (3_000, 4, Able, "", true)]);
     play("1pP", &[(0, 3, Able, "", false), (1, 3, Able, "dropped 1", true)]);
@@ -318,8 +322,8 @@ fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
     assert_eq!(check(&alone), Some(CopyProgress::Impossible));
 }
 
-/// Node 1 has made image `x`, which is foreign to the nodes, at time 5. Its index `p` also has
-/// image `a`, which is not.
+/// Returns a catalogue in which node 1 built image `x` at time 5, for a platform that the nodes
+/// can't run. The index `p` of that image also contains image `a`, which the nodes can run.
 fn with_index(holdings: &str) -> Catalogue {
     let foreign = HeldImage::clone(&catalogue("1xM5").list(node(1))[0]);
     let native = catalogue("1aM").list(node(1))[0].pin.clone();

@@ -77,7 +77,7 @@ enum Outcome {
     Connected(bool),
 }
 
-/// What this leader has found out about a node.
+/// This leader's observations about one node.
 #[derive(Debug, Default)]
 struct Known {
     answer: Option<Answer>,
@@ -139,7 +139,8 @@ impl Reconciler for Checks {
 }
 
 impl Checks {
-    /// Keeps the checks of these nodes going, and forgets all other nodes.
+    /// Continues to probe the nodes in `alive`, and drops the state and the probes of all other
+    /// nodes.
     fn probe(&mut self, alive: &[&Node]) {
         let Self { nodes, known, jobs, .. } = self;
         known.retain(|node_id, _| {
@@ -340,7 +341,8 @@ mod tests {
         let restarting = Node { hold_until: Some(Timestamp(0)), ..ready };
         check(&restarting, "+s???+", None);
         check(&restarting, "+s???-", Some(ProxyOutcome::Fails(Fault::Unreachable)));
-        // A firewall has always kept the leader out.
+        // No connection has ever succeeded, as behind a firewall, so a failed connection proves
+        // nothing.
         check(&restarting, "-s???-", None);
     }
 }

@@ -26,7 +26,7 @@ const REQUEST_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The most names that are looked up at a time.
 const LOOKUPS_AT_ONCE_MAX: usize = 8;
 
-/// Works whenever this manager leads, until it stops.
+/// Runs the lookups and probes whenever this manager is the leader, until the manager stops.
 pub(crate) async fn run(context: Context, nodes: Nodes) {
     let lead = |term: Context| {
         let nodes = nodes.clone();
@@ -133,7 +133,7 @@ async fn remember(context: &Context) {
     if let Some(write) = write
         && let Err(err) = context.propose(vec![write]).await
     {
-        tracing::debug!(?err, "the addresses of the nodes are stored in the next round");
+        tracing::debug!(?err, "failed to store the nodes' addresses; retrying in the next round");
     }
 }
 

@@ -25,11 +25,11 @@ use tokio::time::{Instant, timeout};
 
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// A node's own answer, whether another node has reached its ports, and which of its confirmed
-/// addresses answer.
+/// The results for one ingress node: its own check, whether another node could connect to its
+/// ports, and which of its confirmed addresses respond.
 type Answers = (IngressCheck, Option<[bool; 2]>, BTreeMap<IpAddr, bool>);
 
-/// Checks whenever this manager leads, until it stops.
+/// Runs the checks whenever this manager is the leader, until the manager stops.
 pub(crate) async fn run(context: Context, nodes: Nodes) {
     let lead = |term: Context| {
         let nodes = nodes.clone();
@@ -53,7 +53,7 @@ struct IngressPoller<'a> {
 }
 
 impl Poller for IngressPoller<'_> {
-    /// A node that does not respond keeps its last findings.
+    /// Runs one round of checks. The previous findings are kept for a node that does not respond.
     fn round(&mut self, _: bool) -> BoxFuture<'_, Pause> {
         Box::pin(async move {
             let (state, nodes, began) = (self.context.store.view(), self.nodes, Instant::now());

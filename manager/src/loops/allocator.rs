@@ -29,11 +29,11 @@ type Confirmed = Box<dyn Fn() -> Version + Send>;
 /// The leader's loop that allocates addresses and reclaims unused ones.
 pub struct AllocatorLoop {
     confirmed: Confirmed,
-    /// The network of published ports may be missing.
+    /// Whether the next pass must check that the network for published ports exists.
     ingress: bool,
     /// Nodes that may lack an address in the mesh.
     nodes: BTreeSet<NodeId>,
-    /// Leases in which something changed.
+    /// The leases that were affected by a change since the last pass.
     leases: BTreeSet<(NetworkId, NodeId)>,
     /// When each block became unused, by the loop's own clock.
     idle: BTreeMap<(NetworkId, NodeId, Ipv4Net), Duration>,
@@ -99,7 +99,7 @@ impl AllocatorLoop {
         self.gone.entry(id).or_insert(DepartedNode { version: state.version(), since: None, mesh });
     }
 
-    /// Addresses in the mesh, each given out once.
+    /// Assigns a unique mesh address to each node that needs one.
     fn plan_mesh(&mut self, state: &State, cluster: &Cluster, pass: &mut Pass) {
         let mut resting: BTreeSet<Ipv4Addr> =
             self.gone.values().filter_map(|gone| gone.mesh).collect();
@@ -144,7 +144,7 @@ impl AllocatorLoop {
         }
     }
 
-    /// Blocks that have been unused for a while.
+    /// Reclaims the address blocks that have been unused for long enough.
     fn plan_idle(&mut self, state: &State, now: Duration, pass: &mut Pass) {
         if self.due.is_some_and(|due| due <= now) {
             let rested = |since: &Duration| *since + LEASE_REST <= now;

@@ -49,7 +49,7 @@ pub(crate) struct AnalysisLoop {
 }
 
 impl AnalysisLoop {
-    /// Withdraws what this manager has found in an earlier term.
+    /// Creates the loop, and clears the results that this manager has published in an earlier term.
     pub(crate) fn new(netfeeds: NetFeeds, analysis_results: AnalysisResults) -> Self {
         analysis_results.publish(ReleaseResults::new(), BTreeMap::new(), Alarms::default());
         Self {
@@ -125,8 +125,8 @@ impl AnalysisLoop {
         let ingress = state.nodes().filter(|node| is_ingress_node(node) && !node.is_down());
         let nodes = ingress.map(|node| node.id).filter(|id| !self.without_proxy.contains(id));
         let nodes = BTreeSet::from_iter(nodes);
-        // A proxy that has never run may never run, for example if another server is using its
-        // ports.
+        // Don't expect a proxy if all ingress nodes report none and none was ever seen. It may
+        // never start, for example if another server is using its ports.
         let expects_proxy = state.nodes().any(|node| {
             is_ingress_node(node) && (self.has_seen_proxy || !self.without_proxy.contains(&node.id))
         });
@@ -142,8 +142,8 @@ impl AnalysisLoop {
             alarms.services.extend(alarm);
         }
         self.watches.retain(|key, watch| {
-            // A service without a ready task has conditions of its own, or was scaled to zero on
-            // purpose.
+            // Stop watching the route if its service has no ready task. Such a service has
+            // conditions of its own, or was scaled to zero on purpose.
             let route = state.route(key).filter(|route| route.spec.leads_to_tasks());
             let Some(service) = route.map(|route| route.service) else { return false };
             if Lineup::of(state, service).is_empty() {
@@ -222,7 +222,8 @@ impl Reconciler for AnalysisLoop {
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         self.take_news(now.elapsed);
         if state.feature_level() < level::V0_2 {
-            // A node of 0.1.0 can't read a poll.
+            // Don't poll while the cluster may have nodes of version 0.1.0, which can't decode the
+            // request.
             self.watches.clear();
         }
         self.dirty.extend(self.trials.keys());

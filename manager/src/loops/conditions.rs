@@ -23,7 +23,7 @@ const MEMORY_PERIOD: Duration = Duration::from_secs(1);
 /// How often a subject with a finding is rechecked, because the finding may end merely with time.
 /// Findings that begin merely with time are detected by the full pass.
 const FINDING_PERIOD: Duration = Duration::from_secs(5);
-/// The least time between two writes that change only the words of a condition.
+/// The minimum time between two writes that change only the text of a condition.
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
 /// A broken path counts as recovered only after this long, because nodes need time to report to a
 /// new leader, or over a new feed.
@@ -37,9 +37,9 @@ const CHECK_LINGER: Duration = Duration::from_secs(10);
 pub(crate) struct ConditionLoop {
     memory: Box<dyn Fn() -> Memory + Send>,
     dirty: BTreeSet<Subject>,
-    /// When subjects must be looked at again.
+    /// When each subject must be evaluated again.
     alarms: BTreeMap<Subject, Duration>,
-    /// Since when the findings differ from the store.
+    /// For each condition whose finding differs from the store, when the difference began.
     differences: BTreeMap<(Subject, ConditionKind), Moment>,
     next_pass: Duration,
     failing: Subscription<Alarms>,
@@ -57,7 +57,8 @@ impl ConditionLoop {
         }
     }
 
-    /// Also stores the alarms about failing requests.
+    /// Makes the loop also store the alarms about failing requests in `analysis_results` as
+    /// conditions.
     pub(crate) fn following(self, analysis_results: &AnalysisResults) -> Self {
         Self { failing: Subscription::to(&analysis_results.alarms), ..self }
     }
@@ -111,7 +112,7 @@ impl ConditionLoop {
     }
 }
 
-/// How long a condition outlasts its symptom.
+/// Returns how long a condition is kept after its symptom has disappeared.
 fn linger(kind: ConditionKind) -> Duration {
     match kind {
         ConditionKind::MeshPathBroken => PATH_LINGER,

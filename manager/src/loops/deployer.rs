@@ -121,7 +121,7 @@ impl Reconciler for Deployer {
     }
 }
 
-/// The entry that is being put together, and the state that it leads to.
+/// The Raft entry that is being built, and the state that would result from applying it.
 struct Entry {
     state: State,
     stack: Stack,
@@ -131,7 +131,7 @@ struct Entry {
     bytes: usize,
 }
 
-/// Why a step is not in the entry.
+/// Why a deployment step was not added to the entry.
 enum NotTaken {
     /// The step has to wait for the next entry.
     Later,
@@ -194,7 +194,7 @@ impl Entry {
         may_take(&self.stack.name, self.stack.deployment.is_confined, labels, recorded)
     }
 
-    /// Adds a step, all of it or nothing.
+    /// Adds the actions of one step to the entry: either all of them, or none.
     fn take(&mut self, actions: Vec<StoreAction>) -> Result<(), NotTaken> {
         if actions.is_empty() {
             return Ok(());
@@ -203,7 +203,8 @@ impl Entry {
         let bytes = self.bytes + encoded_len(&actions);
         let count = self.actions.len() + actions.len();
         let is_large = bytes > BATCH_BYTES_MAX || count > BATCH_ACTIONS_MAX;
-        // A second write to an object would need the version that this very entry gives it.
+        // An entry can't write an object twice, because the second write would need the object's
+        // new version, which this same entry assigns.
         let is_repeated = keys.iter().any(|key| self.touched.contains(key));
         if !self.actions.is_empty() && (is_large || is_repeated) {
             return Err(NotTaken::Later);
@@ -254,7 +255,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Takes the next steps of a deployment that is prepared, forward or back.
+    /// Adds the next steps of a prepared deployment, or of its rollback, to the entry.
     fn carry_on(
         &mut self,
         state: &State,

@@ -32,11 +32,11 @@ pub(crate) struct Forecast {
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
     reaper: Reaper,
-    /// Without a leader no loop runs.
+    /// Whether the cluster would have a leader. Without a leader no loop runs.
     pub(crate) has_leader: bool,
     /// Tasks whose changes their simulated nodes have not processed yet.
     unseen: BTreeSet<TaskId>,
-    /// Tasks that may have a proof to report later.
+    /// Tasks that may still have to report a proof of health.
     unproven: BTreeSet<TaskId>,
 }
 
@@ -106,7 +106,7 @@ impl Forecast {
         self.scheduler.reset(&self.state);
     }
 
-    /// Gives every loop and node one turn. False: nothing more will happen.
+    /// Runs every loop and every simulated node once. Returns false if nothing more will happen.
     pub(crate) fn step(&mut self) -> Result<bool, Rejection> {
         let before = self.state.version();
         let mut waits = Pass::default();
@@ -139,7 +139,8 @@ impl Forecast {
         Ok(true)
     }
 
-    /// Reports the proofs that are due. A task is assumed to serve without a break.
+    /// Reports the proofs of health that are due, assuming that each task serves without
+    /// interruption.
     fn prove(&mut self, waits: &mut Pass) -> Result<(), Rejection> {
         let mut reports = Vec::new();
         self.unproven.retain(|id| {

@@ -1,4 +1,4 @@
-//! The loop that clears one-off tasks away. The decision is [`clean_up`].
+//! The loop that cleans up one-off tasks. The decision is made by [`clean_up`].
 
 use super::silence::Silence;
 use crate::runner::Reconciler;

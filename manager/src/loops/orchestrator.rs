@@ -1,4 +1,4 @@
-//! The loop that makes and replaces the tasks of services.
+//! The loop that creates and replaces the tasks of services.
 //!
 //! The loop tracks which services need a decision, and how long nodes have been down. The decision
 //! itself is `plan_service`. A single loop decides everything about a service's tasks, because two
@@ -25,7 +25,7 @@ pub struct Orchestrator {
     dirty: BTreeSet<ServiceId>,
     silence: Silence,
     stragglers: Stragglers,
-    /// When services must be looked at again.
+    /// When each service must be planned again.
     alarms: BTreeMap<ServiceId, Duration>,
     last_pass: Option<Duration>,
     /// When the loop began or last stalled, by its own clock.
@@ -73,7 +73,8 @@ impl Orchestrator {
         self.dirty.extend(state.services_global().map(|service| service.id));
     }
 
-    /// For how long the loop has not stalled. `now` is its own time.
+    /// Returns how long the loop has run without a stall. `now` is the time by the loop's own
+    /// clock.
     fn watch_stalls(&mut self, now: Duration) -> Duration {
         let last = self.last_pass.replace(now);
         if last.is_none_or(|last| now.saturating_sub(last) > PASS_GAP_MAX) {
@@ -129,7 +130,8 @@ impl Reconciler for Orchestrator {
                 let before = before.as_ref().and_then(Entity::as_node);
                 self.node_changed(before.map(|node| &**node), Some(node), state);
             }
-            // A service can turn out to be a job only while its stack is being deployed.
+            // Replan a stack's services when its deployment state changes, because a service can be
+            // recognized as a job only while the stack is being deployed.
             (Some(Entity::Stack(old)), Some(Entity::Stack(new)))
                 if old.current.state != new.current.state =>
             {

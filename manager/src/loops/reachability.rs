@@ -26,7 +26,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct ReachabilityLoop {
     netfeeds: NetFeeds,
-    /// Since when the reports contradict a node's mark, by the loop's own clock.
+    /// For each node whose mark contradicts the reports, when the contradiction began, by the
+    /// loop's own clock.
     differs_since: BTreeMap<NodeId, Duration>,
 }
 

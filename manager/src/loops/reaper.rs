@@ -1,9 +1,10 @@
 //! Deletes objects that are no longer needed: old tasks, removed tasks that have ended, services
 //! whose last task is gone.
 //!
-//! A record is deleted only when nothing of it can still run: its node has reported the end, or has
-//! left the cluster, or has been unreachable for [`ORPHAN_AFTER`]. The fenced tasks of a removed
-//! node may run until its fence has expired, and this loop records when that has happened.
+//! A task's record is deleted only when the task can't still be running: its node has reported the
+//! end, or has left the cluster, or has been unreachable for [`ORPHAN_AFTER`]. The fenced tasks of
+//! a removed node may run until its fence has expired, and this loop records when that has
+//! happened.
 
 use super::silence::Silence;
 use crate::runner::Reconciler;
@@ -245,7 +246,8 @@ impl Reconciler for Reaper {
             self.expire_fences(state, id, now, &mut node);
             pass.actions.extend(node.actions);
             if let Some(wait) = node.wake_after {
-                // The node must be looked at again then, though nothing will have changed.
+                // Schedule a pass for the fence's expiry, because no change of the store will
+                // trigger one.
                 pass.wake_after(wait);
                 self.nodes.insert(id);
             }

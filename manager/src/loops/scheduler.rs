@@ -1,4 +1,4 @@
-//! Gives pending tasks their nodes, or the reasons why they have none.
+//! Assigns pending tasks to nodes, or records why no node is suitable.
 
 use super::capacity::{against_move, notes, return_to_old_nodes};
 use super::rebalancer::Rebalancer;
@@ -31,7 +31,7 @@ use std::time::Duration;
 /// The status message of a task without a node.
 const NO_NODE_MESSAGE: &str = "no suitable node";
 
-/// The loop: a view of the cluster that follows the store.
+/// The scheduler loop. It maintains a view of the cluster, which it updates as the store changes.
 #[derive(Debug, Default)]
 pub struct SchedulerLoop {
     cluster: Cluster,
@@ -40,7 +40,8 @@ pub struct SchedulerLoop {
     silence: Silence,
     /// When the fence of a removed service's task runs out, by the loop's own clock.
     recheck_at: Option<Duration>,
-    /// In a forecast no node would respond, so no volume is prepared before its first task.
+    /// Whether the loop runs in a forecast. No node would respond there, so volumes are not
+    /// prepared before their first task.
     is_forecast: bool,
     /// The rebalancer is a part of this loop, because it needs the same view of the cluster.
     rebalancer: Rebalancer,
@@ -52,7 +53,7 @@ impl SchedulerLoop {
     }
 }
 
-/// A fresh view of everything in `state`.
+/// Builds the scheduler's view of the cluster from scratch, from `state`.
 pub fn cluster_of(state: &State) -> Cluster {
     let mut cluster = Cluster::new();
     state.nodes().for_each(|node| cluster.upsert_node(node));
@@ -62,7 +63,7 @@ pub fn cluster_of(state: &State) -> Cluster {
     cluster
 }
 
-/// What the scheduler needs to know of a task that waits for a node.
+/// Builds the scheduler's placement request for a pending task.
 pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
     TaskRequest { tie: tie_of(state, task).map(Arc::new), ..untied_request(state, task) }
 }
@@ -175,7 +176,7 @@ fn relies_on_this_pass(state: &State, task: &Task, node_id: NodeId) -> bool {
 /// The refusals of the tasks that can't be placed on any node now.
 type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
 
-/// The tasks to place now, and those that their volumes hold back.
+/// Returns the tasks to place now, and the tasks that must wait for their volumes.
 fn due_tasks<'a>(
     state: &'a State,
     removed: &RemovedWriters<'_>,
@@ -218,8 +219,8 @@ fn is_needless_standby(state: &State, task: &Task) -> bool {
         })
 }
 
-/// An earlier task of the slot was ended while its node was down. The node is back, and the task is
-/// still stopping with its volumes open.
+/// Whether the task must wait for an earlier task of its slot that was ended while its node was
+/// down. That node is back, and the earlier task is still stopping, with its volumes open.
 fn awaits_last_writer(state: &State, task: &Task) -> bool {
     let may_write =
         |old: &Task| holds_node(old) && old.desired != TaskState::Ready && !old.volumes.is_empty();
@@ -552,7 +553,7 @@ impl Reconciler for SchedulerLoop {
                 self.relevant |= !service.vips.is_empty();
             }
             (_, Some(Entity::HostPath(_))) => self.relevant = true,
-            // Addresses that a task waits for may be there now.
+            // The addresses that a pending task is waiting for may have become available.
             (_, Some(Entity::Network(_)))
             | (Some(Entity::Network(_) | Entity::Lease(_) | Entity::Attachment(_)), None) => {
                 self.relevant = true;
@@ -601,8 +602,8 @@ fn delays(state: &State, now: Moment) -> Pass {
     pass
 }
 
-/// The rest of the task's restart delay, if it has one. A clock that is set back makes it no longer
-/// than it was.
+/// Returns the rest of the task's restart delay, if it has one. Setting the clock back never makes
+/// the result longer than the full delay.
 fn delay_left(task: &Task, now: Moment) -> Option<Duration> {
     let (made, due) = (task.meta.created_at, task.not_before?);
     Some(due.since(now.wall).min(due.since(made).saturating_sub(now.age(made))))

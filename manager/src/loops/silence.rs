@@ -5,12 +5,12 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// When a loop first saw each node that is down. A new leader starts to count anew.
+/// When a loop first saw each down node as down. A new leader starts counting from zero.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Silence(BTreeMap<NodeId, Duration>);
 
 impl Silence {
-    /// Returns for how long each node that is down has been so. `now` is the loop's own time.
+    /// Returns how long each down node has been down. `now` is the time by the loop's own clock.
     pub(super) fn watch(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
         let down: BTreeSet<NodeId> = state.nodes_down().collect();
         self.0.retain(|id, _| down.contains(id));

@@ -38,7 +38,8 @@ impl Reconciler for SlowdownLoop {
     fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
         let mut pass = Pass::default();
         let Some(cluster) = state.cluster() else { return pass };
-        // Records of nodes that never came, or are long gone, must not slow down a small cluster.
+        // Nodes that have never connected, or have been gone for long, must not slow down the
+        // heartbeats of a small cluster.
         let present = state.slowdown();
         let nodes = state.nodes_present_len();
         let mut next = slowdown_for(nodes);
@@ -130,7 +131,7 @@ mod tests {
         ] {
             assert_eq!(fixture.settle(nodes, at), slowdown, "{nodes} nodes at {at} s");
         }
-        // A node that was cut off at 124 s still goes by a fence timeout of 60 s.
+        // A node that was cut off at 124 s still uses the earlier fence timeout of 60 s.
         let fence = |at| {
             fixture.state.cluster().unwrap().longest_fence_timeout(Timestamp::from_seconds(at))
         };

@@ -82,10 +82,11 @@ impl<'a> Ties<'a> {
             let chosen = at_home.or_else(|| self.place(cluster, whole)).or(only);
             cluster.memory.set_need(ServiceId::MAX, 0);
             if chosen.is_none() && !tie.nodes.is_empty() {
-                tie.reason.push_str(", but none has enough capacity for all now");
+                tie.reason.push_str(", but no node currently has enough capacity for all of them");
             }
             tie.nodes = Vec::from_iter(chosen);
-            // The task itself is placed later, but the next group may prefer to avoid its node.
+            // Add a placeholder for the task on the chosen node. The task itself is placed later,
+            // but the next group may prefer to avoid its node.
             if !request.relations.is_empty() {
                 let tie = Arc::new(tie.clone());
                 let marker = self.placeholder(task.service_id, &group, Needs::default(), tie);
@@ -134,7 +135,8 @@ impl<'a> Ties<'a> {
         self.placeholders.push(service_id);
         let mut spec = TaskSpec { generic_resources: needs.generic, ..TaskSpec::default() };
         spec.resources.reservations = needs.resources;
-        // The node must have the plugins of all members. Without a slot, no volume is bound.
+        // Add the members' plugin mounts, because the node must have the plugins of all members.
+        // The placeholder has no slot, so this binds no volume.
         let mounts = group.members.iter().flat_map(|member| &member.spec.task.container.mounts);
         spec.container.mounts.extend(mounts.filter(|mount| mount.plugin().is_some()).cloned());
         TaskRequest {

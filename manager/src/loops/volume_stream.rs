@@ -26,8 +26,8 @@ const ORDERS_PERIOD: Duration = Duration::from_millis(20);
 /// How often reports that exceed their node's write budget are tried again.
 const BUDGET_PERIOD: Duration = Duration::from_millis(100);
 
-/// Lets nodes open their feeds, and wakes those that a change concerns, until this manager leads no
-/// more.
+/// Lets nodes open their feeds, and wakes the feeds that each change affects, until this manager
+/// loses the leadership.
 pub(crate) async fn run(context: Context) {
     let feeds = context.volume_feeds.clone();
     feeds.set_term(Some(context.cancel.clone()));
@@ -43,7 +43,7 @@ struct FeedWaker {
     feeds: VolumeFeeds,
     /// The nodes to wake in the next pass.
     nodes: BTreeSet<NodeId>,
-    /// A change may concern every volume that has a backup or an operation under way.
+    /// Whether a change may affect every volume that has a backup or an operation in progress.
     affects_repositories: bool,
 }
 

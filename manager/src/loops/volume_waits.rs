@@ -73,8 +73,8 @@ impl<'a> RemovedWriters<'a> {
         if self.open.is_empty() {
             return None;
         }
-        // A task that replaces one with the same mount adds no writer, and its service would be
-        // down meanwhile.
+        // Skip the mounts that the task being replaced also has. They add no new writer, and
+        // waiting would leave the service down.
         let is_new = |name: &&str| {
             let has = |old: &Task| {
                 old.spec.named_volumes().chain(old.spec.written_paths()).any(|own| own == *name)
@@ -139,10 +139,13 @@ pub(super) fn on_node(
             return Some(kept_closed(state, volume));
         }
         let node = state.node_name(node_id);
-let holder = state.node_name(volume.node_id);
+        let holder = state.node_name(volume.node_id);
         Some(refusal(
-            format!("volume `{name}` of node `{holder}` is coming to node `{node}`, or has old data there"),
-            format!("wait, or pause node `{node}` so that the task goes to another"),
+            format!(
+                "volume `{name}` of node `{holder}` is being moved to node `{node}`, or has old \
+                 data there"
+            ),
+            format!("wait, or pause node `{node}` so that the task is scheduled on another node"),
         ))
     })
 }
@@ -160,7 +163,10 @@ pub(super) fn beside_one_writer(
         return Some(beside_one_off(task, name, rival));
     }
     Some(refusal(
-        format!("volume `{name}` may have only one writer, and that is `{}`", rival.name()),
+        format!(
+            "volume `{name}` may have only one writer, and `{}` is already its writer",
+            rival.name()
+        ),
         format!(
             "stop that task, mount the volume read-only, or allow several writers with \
              `shoal volume update --one-writer=false {name}`"
@@ -168,7 +174,8 @@ pub(super) fn beside_one_writer(
     ))
 }
 
-/// `name` is that of a volume, or a path of the host. One of the two tasks is a one-off task.
+/// Returns the refusal for a second writer when one of the two tasks is a one-off task. `name` is a
+/// volume name or a host path.
 fn beside_one_off(task: &Task, name: &str, rival: &Task) -> Refusal {
     let kind = if name.starts_with('/') { "the path" } else { "volume" };
     let service = &rival.service_name;
@@ -183,9 +190,9 @@ fn beside_one_off(task: &Task, name: &str, rival: &Task) -> Refusal {
         }
         (Some(one_off), None) => {
             let sharing = if one_off.shares_volumes {
-                "It is set to have one writer, so it can't be shared"
+                "The volume is set to have only one writer, so it can't be shared"
             } else {
-                "Files such as uploads can have several writers: add `--volumes shared`"
+                "If several writers are safe, as for uploaded files, add `--volumes shared`"
             };
             // A global service can't be scaled.
             let scaling = if rival.slot == 0 {
@@ -223,7 +230,7 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
             volume.status.last_operation.as_ref().and_then(|operation| operation.error.as_deref());
         let reason = format!(
             "volume `{name}` has no data: {}",
-            error.unwrap_or("it was never put in place")
+            error.unwrap_or("the data was never written to the volume")
         );
         return refusal(reason, way_out());
     };
@@ -238,7 +245,7 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
     }
     refusal(
         format!("the {kind} of volume `{name}` is under way"),
-        "wait: `shoal volume ls --cluster` shows how far it is".to_owned(),
+        "wait, and check the progress with `shoal volume ls --cluster`".to_owned(),
     )
 }
 
@@ -347,7 +354,7 @@ pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
         && (one.status.problem == other.status.problem || !one.is_closed())
 }
 
-/// A count of 0 nodes means that the refusal holds on every node.
+/// Creates a volume refusal. Its node count of 0 means that it applies to every node.
 const fn refusal(reason: String, fix: String) -> Refusal {
     Refusal { filter: RefusalKind::Volume, reason, fix, nodes: 0 }
 }

@@ -20,14 +20,14 @@ use std::time::Duration;
 /// Raft's id of the first manager.
 pub(super) const FIRST_RAFT_ID: RaftNodeId = RaftNodeId(1);
 
-/// Parameters for founding a cluster.
+/// Parameters for creating a cluster.
 #[derive(Debug, Clone)]
 pub struct FoundingRequest {
     /// PKCS#10 DER of the first node's key.
     pub signing_request_der: Vec<u8>,
-    /// Where others will reach its control port.
+    /// The address at which other nodes will reach the first node's control port.
     pub advertise: SocketAddr,
-    /// Whether it takes tasks.
+    /// Whether the first node accepts tasks.
     pub availability: Availability,
     pub spec: ClusterSpec,
     /// The user's own CA.
@@ -43,7 +43,7 @@ pub struct Founding {
     pub first: Vec<Vec<StoreAction>>,
 }
 
-/// Why a cluster could not be made.
+/// Why a cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum FoundingError {
     /// A setting is wrong.
@@ -59,7 +59,7 @@ pub enum FoundingError {
     Authority(#[from] CaError),
 }
 
-/// Makes a cluster: its CA, its tokens, its first node and that node's certificate.
+/// Creates a cluster: its CA, its join tokens, its first node and that node's certificate.
 ///
 /// # Errors
 /// See [`FoundingError`].

@@ -40,12 +40,13 @@ impl RpcHandler for ManagerHandle {
         let mut joins = self.parts.node_joined.subscribe();
         let mut roles = self.parts.roles_changed.subscribe();
         let mut members = self.parts.raft.roster().subscribe();
-        // The handle keeps the channels open.
+        // The future owns a handle, so that the channels stay open while it waits.
         let handle = self.clone();
         Box::pin(async move {
             tokio::select! {
                 _ = roles.changed() => {}
-                // A join changes nothing for a worker, and must not wake thousands of them.
+                // Workers don't wait for joins. A join doesn't change their permissions, and must
+                // not wake thousands of them.
                 _ = joins.changed(), if held != Access::Node => {}
                 _ = members.changed() => {}
             }

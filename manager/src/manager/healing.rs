@@ -55,7 +55,8 @@ impl Newcomer<'_> {
         }
         if let Some(old) = used {
             place::replace(connector, managers, old, wait_max).await?;
-            tracing::warn!(raft_id = %old, "this manager has lost its log, and joins as a new member");
+            tracing::warn!(raft_id = %old, "this manager has lost its Raft log, and joins as a new \
+                 Raft member");
         }
         Ok(member::set_aside(disk, data_dir, joining.spent.or(recorded))?)
     }

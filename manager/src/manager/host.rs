@@ -1,4 +1,4 @@
-//! What the daemon does for the manager that it runs.
+//! The services that the daemon provides to the manager that it runs.
 
 use crate::automation::Sources;
 use crate::context::Context;

@@ -26,7 +26,7 @@ pub enum RecordError {
         err: io::Error,
     },
     /// The file is damaged.
-    #[error("failed to read the member record `{path}`")]
+    #[error("failed to read the Raft member record `{path}`")]
     Decode {
         path: PathBuf,
         #[source]
@@ -77,11 +77,11 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// A damaged file counts as none, which is on the safe side.
+    /// Reads the marker file. A damaged file is treated as missing, which is the safe choice.
     pub(super) fn load(disk: &dyn Disk, data_dir: &Path) -> Option<Self> {
         let bytes = disk.read_small(&data_dir.join(JOINING_NAME)).ok()?;
         let id = u64::from_le_bytes(without_crc(&bytes)?.try_into().ok()?);
-        // Ids begin at 1.
+        // Raft ids begin at 1, so 0 means that there is no spent id.
         Some(Self { spent: (id > 0).then_some(RaftNodeId(id)) })
     }
 
@@ -157,7 +157,7 @@ fn empty(disk: &dyn Disk, directory: &Path) -> Result<(), RecordError> {
     list(disk, directory)?.iter().try_for_each(|file| remove(disk, &directory.join(file)))
 }
 
-/// A directory that is not there counts as empty.
+/// Lists the entries of a directory. A missing directory counts as empty.
 fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, RecordError> {
     match disk.list(directory) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

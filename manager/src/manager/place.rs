@@ -36,14 +36,14 @@ pub enum RaftJoinError {
     #[error("no known manager to request Raft membership from")]
     NobodyKnown,
     /// A manager that was able to decide has refused.
-    #[error("the manager at {addr} refused")]
+    #[error("the manager at {addr} refused the request")]
     Refused {
         addr: SocketAddr,
         #[source]
         err: CallError,
     },
     /// No manager could decide in time.
-    #[error("no leader has answered; one of the managers asked was {addr}")]
+    #[error("no leader has responded; one of the managers contacted was {addr}")]
     TimedOut {
         /// The manager with the most informative response.
         addr: SocketAddr,
@@ -54,8 +54,10 @@ pub enum RaftJoinError {
     /// The answer about this node was of another type.
     #[error("failed to look this node up")]
     Answer(#[from] RpcError),
-    /// A manager of 0.1.0 may lead.
-    #[error("at feature level {level} the cluster can't replace a manager's log automatically")]
+    /// The cluster's feature level is too low: the leader may be running version 0.1.0.
+    #[error(
+        "at feature level {level} the cluster can't replace a manager's Raft log automatically"
+    )]
     OldCluster { level: u32 },
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -138,13 +140,13 @@ async fn call_leader<Req: Serialize + Sync, Resp: DeserializeOwned>(
     }
 }
 
-/// Whether the leader has understood the request, and does not grant it in the present state.
+/// Whether the leader has rejected the request because a precondition is not met at present.
 fn is_not_now(err: &CallError) -> bool {
     matches!(err, CallError::Remote(error) if error.code == ErrorCode::FailedPrecondition)
 }
 
-/// Neither a conflict with a concurrently joining node nor a reply from a non-leader is a final
-/// answer.
+/// Whether the error is a final answer. A conflict with a concurrently joining node is not, and
+/// neither is a reply from a non-leader.
 fn is_final(err: &CallError) -> bool {
     match err {
         CallError::Remote(error) => match error.code {
@@ -163,7 +165,7 @@ fn is_final(err: &CallError) -> bool {
     }
 }
 
-/// A running manager's membership in Raft, and what it takes to confirm or correct it.
+/// A running manager's Raft membership, with the handles that are needed to confirm or correct it.
 pub(super) struct Membership<'a> {
     pub(super) node_id: NodeId,
     pub(super) raft_id: RaftNodeId,
@@ -197,8 +199,9 @@ impl Membership<'_> {
         }
     }
 
-    /// Sends this manager's address to the leader if the cluster has a different one. No leader
-    /// reaches such a manager, so it does not wait to hear from one.
+    /// Sends this manager's address to the leader if the cluster has a different one on record. The
+    /// leader can't reach a manager whose address has changed, so this does not wait to be
+    /// contacted first.
     pub(super) async fn announce(&self) {
         let announced = async {
             loop {
@@ -218,8 +221,8 @@ impl Membership<'_> {
         self.context.cancel.run_until_cancelled(announced).await;
     }
 
-    /// The store may lack the last log entries until a leader is heard from, so also check Raft's
-    /// member list.
+    /// Whether the cluster has an outdated address for this manager. Raft's member list is checked
+    /// too, because the store may lack the last log entries until a leader has made contact.
     fn address_is_outdated(&self) -> bool {
         let view = self.context.store.view();
         let stored = view.node(self.node_id).and_then(|node| node.manager.as_ref());

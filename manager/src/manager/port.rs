@@ -22,7 +22,8 @@ impl ManagerHandle {
                 match changes.next().await {
                     Some(WatchItem::Changes(batch)) if !batch.changes.iter().any(matters) => {}
                     Some(_) => return,
-                    // The manager has stopped, which the daemon learns from its lifecycle.
+                    // The manager has stopped. Never complete, because the daemon learns of that
+                    // through the manager's lifecycle.
                     None => std::future::pending().await,
                 }
             }

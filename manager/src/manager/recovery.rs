@@ -34,19 +34,19 @@ const BACKUP: Envelope = Envelope(b"SHOALBAK");
 /// Why a backup or a recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    #[error("failed to encode the state")]
+    #[error("failed to encode the cluster state")]
     Encode(#[from] CodecError),
-    #[error("failed to seal the backup")]
+    #[error("failed to encrypt the backup")]
     Seal(#[from] KeyError),
     #[error("failed to open the backup")]
     Open(#[from] OpenError),
-    #[error("failed to read the state in the backup")]
+    #[error("failed to read the cluster state in the backup")]
     Import(#[from] ImportError),
     #[error("the state is inconsistent: {0}")]
     Inconsistent(Violation),
-    #[error("failed to read this manager's log: {reason}")]
+    #[error("failed to read this manager's Raft log: {reason}")]
     Log { reason: String },
-    #[error("the state holds no cluster")]
+    #[error("the state contains no cluster object")]
     NoCluster,
     #[error("failed to use the cluster's CA")]
     Authority(#[from] CaError),
@@ -54,7 +54,7 @@ pub enum RecoveryError {
     Issue(#[from] IssueError),
     #[error("failed to make this node the only manager")]
     Rejected(#[source] Rejection),
-    #[error("failed to write a new log to `{path}`")]
+    #[error("failed to write a new Raft log to `{path}`")]
     Write {
         path: PathBuf,
         #[source]
@@ -258,7 +258,10 @@ impl Recovery {
             .map_err(|err| RecoveryError::Write { path, err })?;
         MemberRecord { raft_id: self.raft_id }.save(&**disk, data_dir)?;
         if let Err(err) = member::remove_logs(&**disk, data_dir, &name) {
-            tracing::warn!(err = &err as &dyn std::error::Error, "failed to delete the former log");
+            tracing::warn!(
+                err = &err as &dyn std::error::Error,
+                "failed to delete the old Raft log"
+            );
         }
         Ok(())
     }

@@ -15,7 +15,8 @@ impl ManagerHandle {
         lost_quorum::leader(&self.parts.context, self.parts.node_id)
     }
 
-    /// The condition `quorum_lost`, while this manager has it. The others are in its store.
+    /// Returns the `quorum_lost` condition, if this manager has detected it. All other conditions
+    /// are in the store.
     pub fn lost_quorum(&self) -> Option<Condition> {
         self.parts.context.lost_quorum.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Time and ids of a real machine.
+//! The production implementations of the clock and the id source.
 
 use shoal_model::Timestamp;
 use shoal_rules::IdSource;

@@ -162,7 +162,8 @@ impl Host {
     async fn stop(&mut self) {
         self.manager.take().unwrap().shutdown().await;
         self.endpoint.shutdown().await;
-        // Lets go of the socket: the port is bound again by a restart.
+        // Release the socket by binding another port, so that a restart can bind the original port
+        // again.
         self.endpoint = bind(SocketAddr::from(([127, 0, 0, 1], 0)), &self.identity);
     }
 
@@ -178,7 +179,7 @@ impl Host {
         self.endpoint = bound.unwrap();
     }
 
-    /// A new process on the same files and port.
+    /// Simulates a process restart, with the same files and port.
     async fn restart(&mut self) {
         self.rebind().await;
         self.start(Start::Join(Vec::new())).await;
@@ -236,7 +237,8 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
     let mut hosts = cluster_of_three().await;
     for (number, host) in (1..).zip(&hosts) {
         create(host, number).await.unwrap();
-        // A repeated request is the same service; another one of that id is refused.
+        // Repeating the request succeeds, because it is idempotent. A different service with the
+        // same id is refused.
         create(host, number).await.unwrap();
         let request = CreateService {
             id: ServiceId::from_bits(number),
@@ -257,7 +259,7 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
     })
     .await;
     let old = hosts[0].identity.current().unwrap();
-    // The demotion closes its connections, and this call makes its own.
+    // The demotion closes the node's connections, so this call opens a new connection.
     let (renewed, _) =
         join::readmit(&hosts[0].endpoint, (hosts[1].addr(), Expect::AnyManager), &old, CALL_MAX)
             .await
@@ -270,7 +272,7 @@ async fn followers_pass_requests_on_and_the_leader_may_be_demoted() {
         assert_eq!(check_invariants(&host.manager().store().view()), []);
     }
     hosts[0].stop().await;
-    // Two managers are left and both answer: one may go, the other may not.
+    // Two managers are left, and both are reachable. One may be demoted, but the last one may not.
     hosts[2].set_role(last, NodeRole::Worker).await.unwrap();
     wait_for("one manager is left", || hosts[2].voters().len() == 1).await;
     let own = hosts[2].node_id();
@@ -330,8 +332,8 @@ async fn a_manager_can_be_removed_right_after_its_demotion() {
         let removal = RemoveNode { id, force: true };
         assert_eq!(hosts[1].ask(removal.clone()).await, Err(ErrorCode::FailedPrecondition));
         hosts[1].set_role(id, NodeRole::Worker).await.unwrap();
-        // Its own manager refuses, or has stopped already. Either way the node is still there
-        // afterwards.
+        // A removal through the demoted node's own manager fails, because that manager refuses it
+        // or has already stopped. Either way the node still exists afterwards.
         assert!(hosts[demoted].ask(removal.clone()).await.is_err());
         assert!(hosts[1].ask(GetNode(id)).await.is_ok());
         hosts[1].ask(removal).await.unwrap();

@@ -27,8 +27,8 @@ pub(super) struct TicksFile {
 }
 
 impl TicksFile {
-    /// A damaged file counts as missing. That is safe, because managers with different ticks can
-    /// still work together.
+    /// Reads the ticks. A damaged file counts as missing, which is safe, because managers with
+    /// different ticks can still work together.
     pub(super) fn load(&self) -> RaftTicks {
         let bytes = self.disk.read_small(&self.path);
         let ticks = bytes.ok().and_then(|bytes| codec::decode::<RaftTicks>(&bytes).ok());
@@ -41,7 +41,11 @@ impl TicksFile {
         }
         let bytes = codec::encode(&ticks).map_err(std::io::Error::other);
         if let Err(err) = bytes.and_then(|bytes| self.disk.write_small(&self.path, &bytes)) {
-            tracing::error!(%err, path = %self.path.display(), "failed to store Raft's ticks");
+            tracing::error!(
+                %err,
+                path = %self.path.display(),
+                "failed to store the Raft tick settings"
+            );
         }
     }
 }

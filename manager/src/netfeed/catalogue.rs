@@ -36,7 +36,7 @@ use std::sync::Arc;
 pub enum Topic {
     /// The records that only this node receives.
     Node(NodeId),
-    /// All nodes in a network.
+    /// Followed by all nodes in the network.
     Network(NetworkId),
     /// Followed by all nodes: the ports that are published on every node, and the daemon addresses.
     Ingress,
@@ -433,7 +433,8 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             if concerns(&change.before) || concerns(&change.after) {
                 dirty.insert(NetKey::Endpoint(EndpointId::Task(id)));
             }
-            // A service's former ports are derived from its tasks.
+            // Re-examine the service's record too, because the ports that were removed from its
+            // spec are derived from its tasks.
             let task = change.newest().and_then(Entity::as_task);
             if let Some(task) = task
                 && state.service(task.service_id).is_some_and(|it| it.ports != task.ports)

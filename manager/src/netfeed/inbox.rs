@@ -14,7 +14,7 @@ const ANSWERS_PER_NODE_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct News {
-    /// `None`: the node's proxy does not run.
+    /// The poll responses by node. `None` means that the node's proxy is not running.
     pub(crate) answers: Vec<(NodeId, Option<TrafficPollAnswer>)>,
     /// The latest request counts of the routes that have had failed requests.
     pub(crate) failures: BTreeMap<RouteKey, Counts>,

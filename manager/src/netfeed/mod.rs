@@ -118,7 +118,7 @@ impl NetFeeds {
                 if let Err(err) = stream.reply::<()>(&Err(error)).await {
                     debug!(
                         err = &err as &dyn std::error::Error,
-                        "a node left before it was redirected"
+                        "a node disconnected before it was redirected to the leader"
                     );
                 }
             }
@@ -171,8 +171,8 @@ impl NetFeeds {
         progress.phase = Phase::Settling;
         if let Some(node_id) = term.stale().intersection(&behind).next() {
             progress.warnings.push(format!(
-                "waiting for {}, which does not apply changes of the network: an admin can run \
-                 `shoal net check`",
+                "waiting for {}, which is not applying network changes: an admin can run `shoal \
+                 net check`",
                 state.node_in_words(*node_id)
             ));
         }
@@ -189,8 +189,8 @@ impl NetFeeds {
         self.term().map(|term| term.nodes(state))
     }
 
-    /// What the proxies of all connected nodes have counted; nothing while this manager does not
-    /// lead.
+    /// Returns the request counts of the proxies on all connected nodes. Empty while this manager
+    /// is not the leader.
     pub fn traffic(&self) -> Traffic {
         self.term().map(|term| term.traffic()).unwrap_or_default()
     }

@@ -54,7 +54,8 @@ pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     }
 }
 
-/// A node is part of the mesh once it has a key and an address there.
+/// Builds a node's mesh record. A node is part of the mesh once it has a WireGuard key and a mesh
+/// address.
 fn node(state: &State, node: &Node) -> Option<NetNode> {
     let description = node.description.as_ref()?;
     let wireguard = description.wireguard.as_ref()?;
@@ -93,8 +94,8 @@ fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr>
     all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()
 }
 
-/// A worker's ports are accepted only at the source address of its session, because that is the
-/// only address that it has proved to own.
+/// Builds the record with the addresses of a node's daemon. A worker's ports are accepted only at
+/// the source address of its session, because that is the only address that it has proved to own.
 fn daemon(node: &Node) -> Option<NetDaemon> {
     let description = node.description.as_ref()?;
     let machine_addrs = machine_addrs(node, description);
@@ -125,8 +126,8 @@ fn lease(lease: &AddressLease) -> NetLease {
     NetLease { network_id: lease.network_id, node_id: lease.node_id, blocks: lease.blocks.clone() }
 }
 
-/// A service that is being removed is no longer sent, because another service may already have its
-/// name.
+/// Builds a service's record. Returns `None` for a service that is being removed, because another
+/// service may already have its name.
 fn service(service: &Service) -> Option<NetService> {
     let spec = &service.spec;
     (!service.pending_delete).then(|| NetService {

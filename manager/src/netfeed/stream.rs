@@ -44,14 +44,14 @@ enum FeedError {
     #[error("the feed stream failed")]
     Stream(#[from] StreamError),
     /// The node broke the protocol.
-    #[error("a second hello in one feed")]
+    #[error("received a second hello message in one network feed")]
     Protocol,
 }
 
 pub(super) async fn run(term: Arc<FeedTerm>, node_id: NodeId, mut stream: RpcStream) {
     let hello = tokio::time::timeout(HELLO_TIMEOUT, stream.recv::<NetFeedRequest>()).await;
     let Ok(Ok(Some(NetFeedRequest::Hello))) = hello else {
-        debug!(%node_id, "a network feed did not start with a hello");
+        debug!(%node_id, "a network feed did not start with a hello message");
         return;
     };
     let (sender, receiver) = stream.split();

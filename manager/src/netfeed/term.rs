@@ -31,7 +31,8 @@ pub(crate) trait Leases: Send + Sync {
 
 /// A version was not applied everywhere in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("network state version {version} is not applied on every node: {} of them did not answer", nodes.len())]
+#[error("network state version {version} is not applied on every node: {} of them did not \
+     respond", nodes.len())]
 pub struct NotConfirmed {
     pub version: Version,
     /// The nodes that have a live lease and have not applied it.
@@ -85,7 +86,7 @@ struct Feed {
     wake: Arc<Notify>,
     /// Version of the newest change that concerns the node.
     concerned: Version,
-    /// The version that it reports as applied.
+    /// The version that the node reports as applied.
     applied: Version,
     /// The version last announced to this node as having reached all nodes.
     announced: Version,
@@ -194,7 +195,8 @@ impl Inner {
         }
     }
 
-    /// A node whose topics have changed gets the full state again.
+    /// Queues the full state for a node whose topics have changed. Returns whether they have
+    /// changed.
     fn follow_topics(&mut self, node_id: NodeId, version: Version) -> bool {
         let topics = self.catalogue.topics(node_id);
         let Some(feed) = self.feeds.get_mut(&node_id) else {
@@ -326,7 +328,8 @@ impl FeedTerm {
             match item {
                 WatchItem::Changes(batch) => batches.push(batch),
                 WatchItem::Resync => {
-                    // Changes still in the queue are already in the view, and will have no effect.
+                    // Changes were missed, so rebuild from the current view. It already includes
+                    // the changes that are still in the queue, so those will have no effect.
                     self.lock().start_over(&self.store.view());
                     return;
                 }
@@ -442,7 +445,8 @@ impl FeedTerm {
         // progress.
         if version > feed.applied {
             feed.applied = version;
-            // A new feed reports the open requests before its first version, if there are any.
+            // Drop the open requests that an earlier feed reported. If any were left, the new feed
+            // would have reported them before it acknowledged its first version.
             if inner.draining.get(&node_id).is_some_and(|(feed_id, _)| *feed_id != id) {
                 inner.draining.remove(&node_id);
             }

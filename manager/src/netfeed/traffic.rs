@@ -38,8 +38,9 @@ pub(super) struct NodeTraffic {
 }
 
 impl NodeTraffic {
-    /// A proxy drops the counters of a task that leaves rotation. The task's last counts are kept
-    /// here for as long as `exists` is true for the task.
+    /// Combines a node's new report with its `last` one. A proxy drops the counters of a task that
+    /// leaves rotation, so the task's last counts are kept here for as long as `exists` is true for
+    /// the task.
     pub(super) fn after(
         last: Option<Self>,
         mut report: ProxyReport,

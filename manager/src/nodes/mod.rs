@@ -35,7 +35,8 @@ pub fn image_target(node: &Node) -> Option<ImagePeer> {
     Some(ImagePeer { node_id: node.id, addr, origin: false, key: Some(node.public_key_digest) })
 }
 
-/// A node behind a NAT can only be reached at its address in the mesh, which is tried second.
+/// Returns the addresses at which to query a node. Its mesh address is tried second, and is the
+/// only way to reach a node behind a NAT.
 fn locate(node: &Node, mesh: Option<Ipv4Addr>, even_if_down: bool) -> Result<Location, RpcError> {
     let direct = bulk_addr(node, even_if_down)?;
     let mut addrs = vec![direct];

@@ -94,7 +94,7 @@ impl RoleManager {
             match self.take(&step).await {
                 Ok(()) => {}
                 Err(ProposeError::Membership { reason }) => {
-                    warn!(reason, "a change of the managers is waiting");
+                    warn!(reason, "a Raft membership change is waiting");
                 }
                 Err(err) => debug!(
                     ?step,
@@ -145,7 +145,7 @@ impl RoleManager {
                 consensus
                     .propose(vec![StoreAction::Update(Object::Cluster(Box::new(next)))])
                     .await?;
-                info!(finished, "the rotation of the root certificate took a step");
+                info!(finished, "the rotation of the root certificate has advanced");
             }
         }
         Ok(())
@@ -262,7 +262,7 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
         .map(|node| Step::Forget { node_id: node.id, role: node.role })
 }
 
-/// Whether `member` is one that `node` has given up for a newer Raft id.
+/// Whether `member` is a former Raft member of `node`, which has a newer Raft id.
 fn is_replaced(member: &Member, node: &Node) -> bool {
     member.node_id == node.id
         && node.manager.as_ref().is_some_and(|new| new.raft_id > member.raft_id)

@@ -47,7 +47,8 @@ impl RoleManager {
         let actions = replacement(&state, &members, (caller, old), context.clock.now())?;
         if !actions.is_empty() {
             context.propose(actions).await?;
-            tracing::warn!(node_id = %caller, raft_id = %old, "a manager has lost its log, and gets a new Raft id");
+            tracing::warn!(node_id = %caller, raft_id = %old, "a manager has lost its Raft log, \
+                 and is assigned a new Raft id");
         }
         Ok(())
     }
@@ -79,7 +80,9 @@ pub(super) fn replacement(
     };
     if let Some(other) = state.nodes_in_raft().find(|node| is_healing(node)) {
         let other = other.display_name();
-        return Err(Failure::precondition(format!("`{other}` gets a new log first")));
+        return Err(Failure::precondition(format!(
+            "the Raft log of `{other}` must be replaced first"
+        )));
     }
     let mut node = Node::clone(stored);
     // An id that was never a voter is left over from an interrupted join, so it is no sign of a bad
@@ -88,7 +91,8 @@ pub(super) fn replacement(
         node.logs_replaced_at.retain(|at| now.since(*at) < REPLACEMENTS_PERIOD);
         if node.logs_replaced_at.len() >= REPLACEMENTS_MAX {
             return Err(Failure::precondition(format!(
-                "`{name}` has had {REPLACEMENTS_MAX} new logs within a day, so its disk should be replaced"
+                "the Raft log of `{name}` was replaced {REPLACEMENTS_MAX} times within a day, so \
+                 its disk should be replaced"
             )));
         }
         node.logs_replaced_at.push(now);

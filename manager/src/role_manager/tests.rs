@@ -20,8 +20,8 @@ use std::time::Duration;
 const ADDR: SocketAddr =
     SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 2377));
 
-/// Nodes 1, 2…: one letter per node for the wish (`m` or `w`), upper case if it has a place in
-/// Raft.
+/// Builds a state with nodes 1, 2…, one per letter. The letter is the requested role (`m` or `w`),
+/// in upper case if the node has a Raft id.
 fn state(nodes: &str) -> State {
     let actions = nodes
         .chars()
@@ -43,7 +43,8 @@ fn node(letter: char, number: u64) -> Node {
     node
 }
 
-/// Members 1, 2…: `v` a voter, `d` a voter that does not answer, `l` a learner, `-` none.
+/// Builds Raft members 1, 2…, one per letter: `v` for a voter, `d` for an unreachable voter, `l`
+/// for a learner, and `-` for no member.
 fn members(text: &str) -> Vec<Member> {
     text.chars()
         .zip(1_u64..)
@@ -160,10 +161,10 @@ fn one_manager_heals_at_a_time_unless_it_takes_too_long() {
     let racing = it.plan(5, RaftNodeId(5)).unwrap();
     it.replace(4);
     assert!(!it.apply(racing));
-    assert!(it.refusal(5).contains("gets a new log first"));
+    assert!(it.refusal(5).contains("must be replaced first"));
     it.catch_up(4);
     it.replace(5);
-    assert!(it.refusal(4).contains("gets a new log first"));
+    assert!(it.refusal(4).contains("must be replaced first"));
     it.now = Timestamp::from_unix(Duration::from_secs(601));
     it.replace(4);
 }

@@ -1,4 +1,4 @@
-//! The slow work of a loop, which runs beside its passes.
+//! Background jobs for a loop's slow work, which run concurrently with its passes.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

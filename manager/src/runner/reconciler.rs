@@ -211,7 +211,7 @@ async fn wait<R: Reconciler>(
     }
 }
 
-/// Notes `first`, and all that is in the queue behind it.
+/// Passes `first`, and all items queued behind it, to the loop.
 fn note_queue<R: Reconciler>(
     context: &Context,
     first: Option<WatchItem>,

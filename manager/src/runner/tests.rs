@@ -1,4 +1,4 @@
-//! What the runner promises to every loop.
+//! Tests of the guarantees that the runner gives to every loop.
 
 use super::{FULL_PASS_PERIOD, Jobs, Reconciler, run, while_leading};
 use crate::context::Context;
@@ -140,7 +140,8 @@ impl Manager {
         self.consensus.propose(vec![StoreAction::Create(node)]).await.unwrap();
     }
 
-    /// Lets a little more than `time` pass, and returns the calls since the last look.
+    /// Lets a little more than `time` pass, and returns the calls that were recorded since this was
+    /// last called.
     async fn calls_after(&mut self, time: Duration) -> String {
         let step = Duration::from_millis(10);
         for _ in 0..=time.as_millis() / step.as_millis() {

@@ -93,14 +93,18 @@ impl Transaction<'_> {
         new_volumes: &[(VolumeId, String)],
     ) -> Result<Vec<VolumeAttachment>, Rejection> {
         if let Some((name, rival)) = self.state.rival_writer(task, node_id, &[]) {
-            let reason = format!("the one writer of volume `{name}` is task `{}`", rival.id);
+            let reason =
+                format!("volume `{name}` allows only one writer, which is task `{}`", rival.id);
             return Err(Rejection::DoesNotFit { task_id: task.id, node_id, reason });
         }
         let names: BTreeSet<&str> = task.spec.named_volumes().collect();
         let mut attachments = Vec::with_capacity(names.len());
         for name in names {
             if let Some(obstacle) = self.state.mount_obstacle(node_id, name) {
-                let reason = format!("volume `{name}` is kept closed there by `{}`", obstacle.id);
+                let reason = format!(
+                    "mounting volume `{name}` on that node is blocked by volume `{}`",
+                    obstacle.id
+                );
                 return Err(Rejection::DoesNotFit { task_id: task.id, node_id, reason });
             }
             let existing = self.state.volume_by_name(node_id, name);

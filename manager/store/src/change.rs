@@ -98,7 +98,7 @@ impl Change {
         }
     }
 
-    /// The object as it is, or as it last was.
+    /// Returns the object after the change, or before it if the object was deleted.
     pub fn newest(&self) -> Option<&Entity> {
         self.after.as_ref().or(self.before.as_ref())
     }

@@ -106,7 +106,7 @@ pub enum ProposeError {
     /// The membership can't change like this: the reason says what to do. Nothing was written.
     #[error("{reason}")]
     Membership {
-        /// The reason, in words for the user.
+        /// A user-facing explanation.
         reason: String,
     },
     /// This manager has stopped. Nothing was written.
@@ -206,7 +206,7 @@ pub trait Consensus: Send + Sync + 'static {
     /// errors are as for `propose`.
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError>;
 
-    /// Takes a member out. Refused when the remaining members would have no quorum of reachable
+    /// Removes a member. Refused when the remaining members would have no quorum of reachable
     /// managers.
     ///
     /// # Errors

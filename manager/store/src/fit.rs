@@ -38,7 +38,7 @@ pub enum Misfit {
     Port { port: u16, protocol: &'static str, holder: TaskId },
     #[error("its volume `{name}` is on node `{home}`")]
     Volume { name: String, home: NodeId },
-    #[error("it binds `{path}`, which the node is not known to have")]
+    #[error("it bind-mounts `{path}`, which is not known to exist on the node")]
     MissingPath { path: String },
     #[error("its data in `{path}` is on another node: see `shoal node assign-path --help`")]
     PathElsewhere { path: String },
@@ -48,7 +48,7 @@ pub enum Misfit {
     InvalidConstraint(#[from] constraint::ConstraintError),
     #[error("the node does not satisfy `{broken}`")]
     Constraint { broken: String },
-    #[error("the limit of {limit} per node is reached")]
+    #[error("the limit of {limit} replicas per node is reached")]
     ReplicaLimit { limit: u64 },
     #[error("the node is not part of the mesh")]
     OutsideOfMesh,
@@ -210,8 +210,8 @@ pub fn check_paths(
     Ok(())
 }
 
-/// A node that is low on disk space accepts a task only if it has the task's data, or ran the
-/// task's predecessor.
+/// Checks the node's free disk space. A node that is low on space accepts a task only if it has the
+/// task's data, or ran the task's predecessor.
 fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), Misfit> {
     let Some(shortage) = node.disk_shortage() else { return Ok(()) };
     let is_here = |name| state.volume_by_name(node.id, name).is_some();

@@ -180,15 +180,15 @@ impl Batch<'_> {
         outcomes
     }
 
-    /// All changes of one entry are one batch, so a watcher that has seen its version has seen all
-    /// of it.
+    /// Records all changes of one entry as a single batch, so that a watcher that has seen the
+    /// entry's version has seen all of its changes.
     fn note(&mut self, index: u64, time: Timestamp, changes: Vec<Change>) {
         if !changes.is_empty() {
             self.changed.push(ChangeBatch { version: Version(index), time, changes });
         }
     }
 
-    /// Shows the new state to readers, and the changes to watchers.
+    /// Publishes the new state to readers, and the changes to watchers.
     pub fn publish(self) {
         let mut specs = self.store.specs();
         self.changed.iter().flat_map(|batch| &batch.changes).for_each(|change| specs.note(change));

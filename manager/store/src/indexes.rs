@@ -16,7 +16,7 @@ use shoal_traefik::{Definitions, Translation};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
-/// What the services of one replica group have in common.
+/// The key that the services of one replica group share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum GroupKey {
     Declared {
@@ -87,7 +87,7 @@ pub(crate) struct Indexes {
     pub(crate) ports: OrdSet<(NodeId, Protocol, u16, TaskId)>,
     pub(crate) usage: OrdMap<NodeId, NodeUsage>,
     pub(crate) volumes_by_slot: OrdSet<(SlotKey, VolumeId)>,
-    /// By [`shoal_model::Volume::guests`].
+    /// Volumes, indexed by each node in [`shoal_model::Volume::guests`].
     pub(crate) volumes_by_guest: OrdSet<(NodeId, VolumeId)>,
     /// Only tasks that are assigned to a node and not known to have ended.
     pub(crate) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
@@ -127,7 +127,7 @@ pub(crate) struct Indexes {
     /// have the same one.
     pub(crate) endpoints: OrdMap<(NetworkId, Ipv4Addr), Vec<EndpointId>>,
     pub(crate) vips: OrdMap<(NetworkId, Ipv4Addr), ServiceId>,
-    /// The keys of `vips`.
+    /// The addresses in `vips`, stored as contiguous ranges.
     pub(crate) vip_stretches: Stretches,
     /// Leased blocks by their first address: prefix length and owner.
     pub(crate) blocks: OrdMap<(NetworkId, Ipv4Addr), (u8, NodeId)>,

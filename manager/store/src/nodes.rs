@@ -37,7 +37,7 @@ pub fn name_holder<'a>(
     (name, addr): (&str, &str),
     now: Timestamp,
 ) -> Option<&'a Node> {
-    // Constraints ignore case.
+    // Compare host names case-insensitively, as placement constraints do.
     let is_called = |node: &Node| {
         node.description
             .as_ref()
@@ -88,7 +88,7 @@ pub(crate) fn takes_from_others(
         || name_holder(state, node, (&description.hostname, addr), now).is_some()
 }
 
-/// What is appended to the host name of a node while another node has that name.
+/// Returns the suffix that is appended to a node's host name while another node has that name.
 pub fn substitute_suffix(node_id: NodeId) -> String {
     format!("-{:.8}", node_id.to_string())
 }

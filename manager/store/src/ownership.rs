@@ -27,7 +27,7 @@ impl Entity {
         }
     }
 
-    /// The recorded stack, without a copy of its name.
+    /// Returns the recorded stack name as a shared `Arc`, which avoids copying the string.
     pub(crate) fn shared_stack(&self) -> Option<Arc<str>> {
         match self.record()? {
             RecordedStack::In(name) => Some(Arc::clone(name)),

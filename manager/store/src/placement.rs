@@ -39,7 +39,8 @@ pub(crate) fn is_indexed_alike(one: &Service, other: &Service) -> bool {
 }
 
 impl State {
-    /// Whether any service has an affinity. Most clusters have none, and skip all that follows.
+    /// Whether any service has an affinity. Most clusters have none, so the other affinity queries
+    /// can be skipped.
     pub fn has_affinities(&self) -> bool {
         !self.indexes.affinities.is_empty()
     }
@@ -52,7 +53,8 @@ impl State {
             declared_by: None,
             other: self.service_by_name(&affinity.service).map(|other| other.id),
         });
-        // A deployment may create the services of a group one after the other.
+        // Use the group's candidates rather than a complete group, because a deployment may create
+        // the services of a group one after the other.
         let peers = self.group_candidates(service).into_iter().filter(|it| it.id != service.id);
         let peers = peers.map(|peer| Relation {
             affinity: Affinity {
@@ -99,9 +101,9 @@ impl State {
         self.indexes.services_moving.iter().filter_map(|id| self.service(*id))
     }
 
-    /// The service's task move, as long as the old task is still there to serve. During that time
-    /// the new task is on trial, and does not count as its slot's task. Afterwards it is an
-    /// ordinary task.
+    /// Returns the service's current task move (rebalancing), as long as the old task is still
+    /// serving. During that time the new task is on trial, and does not count as its slot's task.
+    /// Afterwards it is an ordinary task.
     pub fn move_on_trial(&self, service: &Service) -> Option<Move> {
         let is_present = |old: &Arc<Task>| {
             let node = old.node_id.and_then(|id| self.node(id));

@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// How many removals are remembered. Each takes about 100 bytes.
 const REMOVALS_MAX: usize = 10_000;
 
-/// What a watch needs to know of an object to select it, even after the object is gone.
+/// The attributes that a watch filters objects by. They remain available after the object is
+/// removed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     pub key: ObjectKey,

@@ -104,8 +104,9 @@ impl State {
         }
     }
 
-    /// The services that would form a group with this one if there are enough of them, sorted by
-    /// name. If `service` is the stored version, the list is either empty or includes it.
+    /// Returns the services that would form a replica group with `service` if there were enough of
+    /// them, sorted by name. If `service` is the version in the store, the list is either empty or
+    /// includes `service`.
     pub fn group_candidates(&self, service: &Service) -> Vec<&Service> {
         let lists = keys(service).into_iter().map(|key| {
             let range = (key.clone(), ServiceId::MIN)..=(key.clone(), ServiceId::MAX);
@@ -146,7 +147,8 @@ impl State {
     }
 }
 
-/// Leaves out the services that have the same volume at `path` as another one.
+/// Filters `services` down to those whose volume at `path` is not shared with another of these
+/// services.
 fn with_own_volumes<'a>(
     services: impl Iterator<Item = &'a Service>,
     path: &str,

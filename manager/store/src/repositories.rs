@@ -1,4 +1,4 @@
-//! The credentials of repositories, and who may have them.
+//! The credentials of backup repositories, and which nodes may receive them.
 //!
 //! Workers receive the credentials of their volumes' repositories. The repository for the cluster
 //! state contains the CA key and all secrets, so it must not share its location or its password
@@ -15,7 +15,7 @@ use shoal_model::volume::place::{PlaceError, RepositoryLocation, is_same_place};
 use shoal_model::volume::{DataSource, Repository};
 
 const WHY_APART: &str =
-    "workers can open the backups of volumes, and those of the cluster hold its keys";
+    "workers can open volume backups, and cluster backups contain the cluster's keys";
 
 /// Why a repository can't be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,8 +23,8 @@ pub enum RepositoryError {
     #[error("invalid location of a repository: {why}")]
     Location { why: PlaceError },
     #[error(
-        "secret `{shown}` does not exist: create it with a line {PASSWORD}=…, by `shoal secret create \
-         {shown} FILE`"
+        "secret `{shown}` does not exist: create it with `shoal secret create {shown} FILE`, from \
+         a file with the line {PASSWORD}=…"
     )]
     NoSecret { shown: String },
     #[error("secret `{shown}` can't open a repository: {why}")]
@@ -37,18 +37,19 @@ pub enum RepositoryError {
     #[error("not every node can use a `rest:` repository yet: upgrade all nodes first")]
     RestTooEarly,
     #[error(
-        "`{location}` can't hold both volumes and the cluster's state: {WHY_APART}: use another location"
+        "`{location}` can't store backups of both volumes and the cluster's state ({WHY_APART}): \
+         use another location"
     )]
     SameLocation { location: String },
     #[error(
-        "secret `{of_volume}` of a volume and secret `{of_cluster}` of the cluster's state have the same password: {WHY_APART}: use \
-         a secret with another {PASSWORD}"
+        "secret `{of_volume}` of a volume and secret `{of_cluster}` of the cluster's state have \
+         the same password ({WHY_APART}): use a secret with another {PASSWORD}"
     )]
     SamePassword { of_volume: String, of_cluster: String },
 }
 
 impl State {
-    /// The credentials that a node may have for the repository of a volume.
+    /// Returns the credentials of a volume's backup repository, which any node may receive.
     ///
     /// # Errors
     /// The location or the secret is wrong.

@@ -14,12 +14,12 @@ use shoal_traefik::{Definitions, Input, MadeRoute, OwnRoute, Translation};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A route that is in force.
+/// A route that is currently in effect.
 #[derive(Debug, Clone, Copy)]
 pub struct Route<'a> {
     pub service: &'a Service,
     pub spec: &'a RouteSpec,
-    /// Traefik's labels made it.
+    /// Whether the route was created from Traefik labels.
     pub from_labels: bool,
     /// The Traefik router that causes this route to reject every request.
     pub closed_by: Option<&'a LabelRoute>,
@@ -96,7 +96,7 @@ impl State {
         self.traefik_settings().is_some()
     }
 
-    /// `None` unless the cluster reads the labels.
+    /// The Traefik settings, or `None` if the cluster does not read Traefik labels.
     pub fn traefik_settings(&self) -> Option<&TraefikSettings> {
         let spec = &self.cluster()?.spec;
         spec.traefik_labels.then_some(&spec.traefik)
@@ -152,7 +152,8 @@ impl State {
         shoal_traefik::translate(&Input { settings, sources, own_routes: own_routes.collect() })
     }
 
-    /// The id of the service with the spec's name, or one that no service has.
+    /// Returns the id of the service with the spec's name. If there is no such service, returns an
+    /// unused id.
     pub fn id_for(&self, spec: &ServiceSpec) -> ServiceId {
         self.service_by_name(&spec.name).map_or(ServiceId::MAX, |service| service.id)
     }
@@ -183,7 +184,8 @@ impl State {
         }
     }
 
-    /// All routes that serve: those of specs, and then those of labels.
+    /// Returns all routes that serve requests: first those defined in service specs, then those
+    /// from Traefik labels.
     pub fn routes(&self) -> impl Iterator<Item = Route<'_>> {
         self.routes_and_closed().filter(|route| route.closed_by.is_none())
     }
@@ -194,24 +196,25 @@ impl State {
         self.own_routes().chain(labelled)
     }
 
-    /// The routes that the specs of services have.
+    /// The routes defined in service specs, as opposed to Traefik labels.
     pub fn own_routes(&self) -> impl Iterator<Item = Route<'_>> {
         self.indexes.routes.iter().filter_map(|((_, id), spec)| self.own(*id, spec))
     }
 
-    /// The route with exactly this key, even a closed one.
+    /// Returns the route with exactly this key, even if it is closed (rejects every request).
     pub fn route(&self, key: &RouteKey) -> Option<Route<'_>> {
         self.own_route(key).or_else(|| self.labelled(self.translation().routes.get(key)?))
     }
 
-    /// The route of a spec with exactly this host and path.
+    /// Returns the route with exactly this host and path, among the routes defined in service
+    /// specs.
     pub fn own_route(&self, key: &RouteKey) -> Option<Route<'_>> {
         let mut found = self.indexes.routes.range((key.clone(), ServiceId::MIN)..);
         let ((_, id), spec) = found.next().filter(|((found, _), _)| found == key)?;
         self.own(*id, spec)
     }
 
-    /// The routes of a host, closed ones too.
+    /// The routes of a host, including closed routes, which reject every request.
     pub fn routes_of_host<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Route<'a>> {
         let first = RouteKey::new(host.clone(), PathPrefix::default());
         let own = self.indexes.routes.range((first.clone(), ServiceId::MIN)..);
@@ -227,7 +230,8 @@ impl State {
         self.routes_and_closed_of(id).filter(|route| route.closed_by.is_none())
     }
 
-    /// As [`Self::routes_of`], with the closed routes that keep requests from the service.
+    /// Like [`Self::routes_of`], but includes the closed routes, which block requests to the
+    /// service.
     pub fn routes_and_closed_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
         let live = self.service(id).filter(|service| !service.pending_delete);
         let own = live.into_iter().flat_map(|service| &service.spec.routes);
@@ -243,22 +247,23 @@ impl State {
         own.chain(translation.routes_of(id).filter_map(|made| made.closed_by.as_ref())).collect()
     }
 
-    /// The secret with the users of a route.
+    /// Returns the secret that lists the users who may access a route.
     pub fn route_secret(&self, route: &RouteSpec) -> Option<&Secret> {
         self.secret_by_name(SecretKind::Secret, route.basic_auth.as_deref()?)
     }
 
-    /// The config with a page that a route names.
+    /// Returns the config named `name`, which contains a page that a route serves.
     pub fn route_page(&self, name: &str) -> Option<&Secret> {
         self.secret_by_name(SecretKind::Config, name)
     }
 
-    /// The routes of specs whose users are in the secret, or whose page is in the config.
+    /// Returns the routes in service specs that use this secret for their user list, or this config
+    /// for a page.
     pub fn route_secret_users<'a>(&'a self, secret: &'a Secret) -> impl Iterator<Item = Route<'a>> {
         self.own_routes().filter(move |route| self.route_uses(route.spec, secret))
     }
 
-    /// Whether the route names this secret or config.
+    /// Whether the route refers to this secret or config.
     pub fn route_uses(&self, route: &RouteSpec, secret: &Secret) -> bool {
         let pages = route.options.page_configs().filter_map(|name| self.route_page(name));
         pages.chain(self.route_secret(route)).any(|used| used.id == secret.id)

@@ -1,4 +1,5 @@
-//! Create, update and remove: the steps that all kinds share, and the rules that each kind adds.
+//! Creating, updating and removing objects: the steps common to all object kinds, and the extra
+//! rules of each kind.
 //!
 //! The order of the checks decides which rejection an entry gets, so it must be the same in every
 //! version.
@@ -9,7 +10,8 @@ use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{Author, Version};
 use std::sync::Arc;
 
-/// The rules of one kind. Keys, versions and unique names are checked for every kind.
+/// The validation rules specific to one kind of object. Keys, versions and unique names are checked
+/// for every kind.
 pub(crate) trait Rules: Stored {
     /// Returns why the object may not replace `before`, if an immutable field differs.
     fn forbidden_change(&self, _before: &Self) -> Option<&'static str> {
@@ -21,7 +23,8 @@ pub(crate) trait Rules: Stored {
         Ok(())
     }
 
-    /// Checks an update against what its command has written so far.
+    /// Checks an update against the writes that the same command has already made in the
+    /// transaction.
     fn check_update(
         &self,
         _transaction: &Transaction<'_>,
@@ -36,16 +39,17 @@ pub(crate) trait Rules: Stored {
         Vec::new()
     }
 
-    /// Swaps large parts for equal ones that the store already holds.
+    /// Saves memory by replacing large parts of the object with shared references to equal values
+    /// already in the store.
     fn share_memory(&mut self, _state: &State, _before: Option<&Self>) {}
 
-    /// Numbers a new version of the object, for the kinds that have versions.
+    /// Assigns the next version number to the object, if its kind has numbered versions.
     fn number(&mut self, _state: &State, _before: Option<&Self>) {}
 
-    /// Records the user who writes the object, for the kinds that keep that.
+    /// Records the user who writes the object as its author, if its kind tracks authors.
     fn sign(&mut self, _author: &Arc<Author>, _before: Option<&Self>) {}
 
-    /// Why the object can't be removed now.
+    /// Returns the reason why the object can't be removed now, if any.
     fn removal_obstacle(&self, _state: &State) -> Option<&'static str> {
         None
     }

@@ -46,7 +46,7 @@ pub enum ImportError {
         "the snapshot needs feature level {level}, but this binary supports up to {FEATURE_LEVEL}: upgrade this node"
     )]
     FeatureLevel { level: u32 },
-    /// The same object comes twice.
+    /// The snapshot contains the same object twice.
     #[error("`{key:?}` is in the snapshot twice")]
     Twice { key: ObjectKey },
     /// Pages are missing.
@@ -66,7 +66,7 @@ fn expected_text(expected: Option<u64>) -> String {
     )
 }
 
-/// The pages of `state`, encoded one by one as they are asked for. Equal states give equal bytes.
+/// Returns the snapshot pages of `state`, encoded lazily. Equal states produce equal bytes.
 pub fn export(state: &State) -> impl Iterator<Item = Result<Vec<u8>, CodecError>> + use<> {
     Export { state: state.clone(), entities: state.entities(), stage: Stage::Header, objects: 0 }
 }
@@ -130,17 +130,18 @@ pub struct Importer {
     pages: u64,
     objects: u64,
     ended: Option<u64>,
-    /// The newest spec of each service's tasks, so that equal ones are shared again.
+    /// The most recently imported task spec of each service, so that tasks with equal specs share
+    /// one allocation again.
     specs: BTreeMap<(ServiceId, u64), Arc<TaskSpec>>,
 }
 
 impl Importer {
-    /// An importer that has seen no page.
+    /// Creates an importer that has not read any page yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next page.
+    /// Imports the next page.
     ///
     /// # Errors
     /// The page does not decode, is out of order, or repeats an object.
@@ -171,7 +172,7 @@ impl Importer {
         Ok(())
     }
 
-    /// The state, once every page has come.
+    /// Returns the imported state. Call this after the last page.
     ///
     /// # Errors
     /// [`ImportError::Truncated`] if the end page is missing or its object count does not match.

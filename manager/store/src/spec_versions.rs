@@ -10,7 +10,7 @@ use shoal_model::Version;
 use shoal_model::store::command::ObjectKey;
 use std::collections::BTreeMap;
 
-/// Holds only objects whose last change left the spec as it was.
+/// Contains entries only for objects whose last change did not modify their spec.
 #[derive(Debug, Default)]
 pub(crate) struct SpecVersions(BTreeMap<ObjectKey, Version>);
 

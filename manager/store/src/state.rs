@@ -28,7 +28,7 @@ pub struct State {
     pub(crate) readings: Arc<Readings>,
 }
 
-/// Connects a kind to its table.
+/// Maps a kind of object to the table that stores it.
 pub(crate) trait Stored: Indexed {
     fn table(state: &State) -> &Table<Self>;
 
@@ -72,7 +72,7 @@ macro_rules! tables {
                 }
             }
 
-            /// All objects by key, which is the order of snapshots.
+            /// All objects sorted by key, which is the order in which snapshots store them.
             pub fn entities(&self) -> Box<dyn Iterator<Item = Entity> + Send> {
                 let tables = self.tables.clone();
                 let kinds: Vec<Box<dyn Iterator<Item = Entity> + Send>> =
@@ -126,7 +126,7 @@ impl State {
         Self { readings, ..self.clone() }
     }
 
-    /// What was measured on the nodes, if this view was made by [`Self::with_readings`].
+    /// The memory readings of the nodes, if this view was created by [`Self::with_readings`].
     pub fn readings(&self) -> &Readings {
         &self.readings
     }
@@ -151,7 +151,7 @@ impl State {
         self.tables.nodes.len()
     }
 
-    /// How many nodes have had a session, and are not down.
+    /// The number of nodes that have connected at least once and are not down.
     pub fn nodes_present_len(&self) -> usize {
         self.indexes.nodes_present.len()
     }
@@ -249,7 +249,7 @@ impl State {
         self.tables.secrets.range(ids)
     }
 
-    /// The node with that given name.
+    /// The node with this user-assigned name.
     pub fn node_by_name(&self, name: &str) -> Option<&Arc<Node>> {
         self.tables.nodes.by_name(Name::in_cluster(name))
     }
@@ -259,7 +259,7 @@ impl State {
         self.tables.services.by_name(Name::in_cluster(name))
     }
 
-    /// The services of a stack by id, also those that are being removed.
+    /// The services of a stack, sorted by id, including those that are being removed.
     pub fn services_of_stack(&self, stack: &str) -> Vec<&Service> {
         self.services_at(&self.indexes.services_by_stack, stack.to_owned())
     }
@@ -396,7 +396,7 @@ impl State {
         if self.node(id).is_some() { format!("node {place}") } else { place }
     }
 
-    /// The volumes that a slot is bound to.
+    /// The volumes that a replica slot is bound to.
     pub fn volumes_bound_to(&self, slot: SlotKey) -> impl Iterator<Item = &Arc<Volume>> {
         self.indexes
             .volumes_by_slot
@@ -404,7 +404,7 @@ impl State {
             .filter_map(|(_, id)| self.volume(*id))
     }
 
-    /// The node that a slot is bound to through the volume of that name.
+    /// Returns the node to which a replica slot is pinned by its volume with this name.
     pub fn home_of(&self, slot: SlotKey, volume: &str) -> Option<NodeId> {
         self.volumes_bound_to(slot).find(|bound| bound.name == volume).map(|bound| bound.node_id)
     }

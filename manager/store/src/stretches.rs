@@ -59,7 +59,8 @@ mod tests {
         ) {
             let (mut stretches, mut plain) = (Stretches::default(), BTreeSet::new());
             for (network, offset, is_added) in steps {
-                // These are the lowest and the highest addresses that there are.
+                // The offset wraps around zero, so the test covers both the lowest and the highest
+                // IPv4 addresses.
                 let (network, bits) = (NetworkId::from_bits(network), 0_u32.wrapping_add_signed(offset));
                 if is_added {
                     stretches.insert(network, Ipv4Addr::from_bits(bits));

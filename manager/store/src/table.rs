@@ -8,7 +8,7 @@ use shoal_model::store::object::{ObjectKey, StoreObject};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// How objects of a kind are found, other than by id.
+/// Defines the secondary indexes of a kind of object: every lookup other than by id.
 pub(crate) trait Indexed: StoreObject {
     /// The name that no other object of the kind may have.
     fn unique_name(&self) -> Option<Name<'_>> {
@@ -59,11 +59,12 @@ impl<'a> Name<'a> {
     }
 }
 
-/// Persistent maps: a clone costs O(1).
+/// The objects of one kind. The maps are persistent, so a clone costs O(1).
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Table<T: Indexed> {
     objects: OrdMap<T::Id, Arc<T>>,
-    /// Holds keys instead of ids, so that all kinds share the code of one map type.
+    /// The name index. It stores keys instead of typed ids, so that all kinds share one
+    /// instantiation of the map type.
     names: OrdMap<(Scope, String), ObjectKey>,
 }
 

@@ -12,7 +12,7 @@ pub fn holds_node(task: &Task) -> bool {
         && !task.status.state.is_terminal()
 }
 
-/// Waits for the scheduler.
+/// Whether the task is waiting for the scheduler to assign it to a node.
 pub(crate) fn is_unassigned(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && task.desired <= TaskState::Running
 }
@@ -22,7 +22,7 @@ pub(crate) fn is_removable(task: &Task) -> bool {
     task.desired == TaskState::Remove && !holds_node(task)
 }
 
-/// Desired states that managers may write.
+/// Whether managers may set `state` as a task's desired state.
 pub(crate) const fn is_desired_state(state: TaskState) -> bool {
     matches!(state, TaskState::Ready | TaskState::Running | TaskState::Shutdown | TaskState::Remove)
 }
@@ -53,8 +53,8 @@ pub fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     report.state >= stored.state && report != stored
 }
 
-/// Whether a report brings the task closer to serving for the first time. Crashing and flapping
-/// never do.
+/// Whether a status report shows progress in the task's first startup. Reports from a crashing or
+/// flapping task never count as progress.
 pub(crate) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
     let is_pulling =
         report.state == TaskState::Preparing && report.pulled_bytes > stored.pulled_bytes;

@@ -42,7 +42,8 @@ impl<'a> Transaction<'a> {
         self.touched.push((key, before));
     }
 
-    /// Changes an object in place. An unknown object and an empty change are ignored.
+    /// Changes an object in place. Does nothing if the object does not exist or the change has no
+    /// effect.
     pub(crate) fn change<T: Stored>(&mut self, id: T::Id, change: impl FnOnce(&mut T)) {
         let Some(before) = T::table(self.state).get(id) else {
             return;

@@ -11,7 +11,7 @@ use shoal_model::{
 use std::sync::Arc;
 
 impl State {
-    /// The tasks that have the volume and are not known to have ended.
+    /// The tasks that use the volume and are not known to have ended.
     pub fn volume_tasks(&self, id: VolumeId) -> impl Iterator<Item = &Arc<Task>> {
         let found = self.indexes.tasks_by_volume.range((id, TaskId::MIN)..=(id, TaskId::MAX));
         found.filter_map(|(_, task)| self.task(*task))
@@ -39,7 +39,7 @@ impl State {
         served.filter(|(service, _)| !service.pending_delete).collect()
     }
 
-    /// The volumes that a task was given.
+    /// The volumes that are assigned to a task.
     pub fn volumes_of<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
         task.volumes.iter().filter_map(|used| self.volume(used.volume_id))
     }
@@ -92,7 +92,8 @@ impl State {
         })
     }
 
-    /// The volume that keeps tasks from mounting this name on the node for now.
+    /// Returns the volume that currently prevents tasks from mounting a volume with this name on
+    /// the node.
     pub fn mount_obstacle(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
         match self.volume_by_name(node, name) {
             Some(volume) => volume.is_closed().then_some(volume),
@@ -100,7 +101,8 @@ impl State {
         }
     }
 
-    /// A node of the cluster that still has data of an earlier epoch under the volume's name.
+    /// Returns a former primary node that is still in the cluster and has not yet renamed its old
+    /// copy of the volume's data.
     pub fn unsettled_node(&self, volume: &Volume) -> Option<NodeId> {
         let unsettled = volume.status.former.iter().filter(|former| former.retained_as.is_none());
         unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
@@ -113,17 +115,17 @@ impl State {
         self.put(Entity::Volume(Arc::new(moved)));
     }
 
-    /// Why the volume's record can't be removed now.
+    /// Returns the reason why the volume's record can't be removed now, if any.
     pub(crate) fn volume_removal_obstacle(&self, volume: &Volume) -> Option<&'static str> {
         let target =
             volume.status.operation.as_ref().and_then(|operation| self.node(operation.target));
         let user = self.volume_user(volume).map(|_| "a task uses the volume");
         user.or(target.map(|_| "an operation on its data is under way")).or(self
             .unsettled_node(volume)
-            .map(|_| "a node has not yet retained its old data under another name"))
+            .map(|_| "a node has not yet renamed its outdated data of the volume"))
     }
 
-    /// A user-facing description of what needs the secret to open a repository.
+    /// Describes, for the user, the object that needs this secret to open its backup repository.
     pub fn backup_secret_user(&self, secret: &Secret) -> Option<String> {
         let opens = |repository: &Repository| {
             secret.spec.kind == SecretKind::Secret && repository.secret == secret.spec.name
@@ -145,7 +147,7 @@ impl State {
         if let Some(service) = services.find(|service| service.spec.volumes.values().any(in_policy))
         {
             return Some(format!(
-                "the volumes of service `{}`: change it first",
+                "the volumes of service `{}`: change the service first",
                 service.spec.name
             ));
         }

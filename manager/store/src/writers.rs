@@ -2,7 +2,7 @@
 //! one-off task is the only writer of all its data, unless the user has specified otherwise.
 //!
 //! No volume, spec or task has these settings below feature level 9, so managers of all versions
-//! decide an entry alike.
+//! accept or reject the same entries.
 
 use super::state::State;
 use super::tasks::holds_node;
@@ -13,8 +13,8 @@ impl State {
     /// Returns a single-writer volume or host path that `task` would write on the node, and the
     /// task that already writes it. `placed` are assignments that are not in the store yet.
     ///
-    /// An earlier task of the same slot does not count: its successor is assigned early, and starts
-    /// once it has stopped.
+    /// An earlier task of the same slot does not count as a second writer: its successor is
+    /// assigned early, but starts only after the earlier task has stopped.
     pub fn rival_writer<'a>(
         &'a self,
         task: &'a Task,

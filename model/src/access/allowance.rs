@@ -1,5 +1,5 @@
-//! Exceptions (`allowance` in the API): what admins allow stacks beyond what every deployer may
-//! set. See docs/reference/deployers.md.
+//! Exceptions (`allowance` in the API): permissions that an admin grants to stacks, beyond the
+//! settings that every deployer may use. See docs/reference/deployers.md.
 
 use super::pattern::StackPattern;
 use super::rights::Access;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-/// The usual places of the daemon's socket.
+/// The usual paths of the daemon's socket.
 const SOCKETS: [&str; 4] = [
     "/run/shoal/shoal.sock",
     "/var/run/shoal/shoal.sock",
@@ -47,7 +47,8 @@ const PROGRAMS: [&str; 9] =
 pub struct Allowance {
     pub id: AllowanceId,
     pub meta: Meta,
-    /// Unique in the cluster. The stacks need not exist.
+    /// The stacks that the exception applies to. The pattern is unique in the cluster, and the
+    /// stacks need not exist.
     pub stacks: StackPattern,
     /// Never empty.
     pub allowed: BTreeSet<Allowed>,
@@ -60,7 +61,7 @@ pub enum Allowed {
     /// Exactly this host path. Subdirectories are not included, because one could be a symlink to
     /// anywhere.
     Bind {
-        /// As [`bind_path`] returns it.
+        /// The path, normalized by [`bind_path`].
         path: String,
         read_only: bool,
     },
@@ -101,8 +102,8 @@ impl Allowance {
 }
 
 impl Allowed {
-    /// The flag of `shoal stack allow` without its dashes, and the path, name or location. An
-    /// exception has one entry for each such pair.
+    /// Returns the entry's key: the flag of `shoal stack allow` without its dashes, and the path,
+    /// name or location. An exception has at most one entry for each key.
     pub fn subject(&self) -> (&'static str, &str) {
         match self {
             Self::Bind { path, .. } => ("bind", path),
@@ -137,8 +138,8 @@ fn shell_word(text: &str) -> String {
 }
 
 impl WayToRoot {
-    /// How a bind mount of `path` is known to give root access. Symlinks and non-default data roots
-    /// are not detected.
+    /// Returns the known way in which a bind mount of `path` gives root access, if any. Symlinks
+    /// and non-default data roots are not detected.
     pub fn of_bind(path: &Path, read_only: bool) -> Option<Self> {
         let holds = |place: &&str| Path::new(place).starts_with(path);
         let touches = |place: &&str| holds(place) || path.starts_with(place);
@@ -157,9 +158,11 @@ impl WayToRoot {
 impl fmt::Display for WayToRoot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Socket => "the daemon's socket is root on that node",
-            Self::Keys => "the keys, devices or processes there can give root on that node",
-            Self::Programs => "writing there can give root on that node",
+            Self::Socket => "the daemon's socket gives root access to that node",
+            Self::Keys => {
+                "the keys, devices or processes under that path can give root access to that node"
+            }
+            Self::Programs => "writing to that path can give root access to that node",
         })
     }
 }

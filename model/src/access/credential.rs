@@ -8,13 +8,13 @@ use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::time::Duration;
 
-/// The SHA-256 of the credential that a client presents. Each way of presenting a credential has
-/// its own digests, so that a certificate, which is public, can't be used as a token.
+/// The SHA-256 of the credential that a client presents. Each kind of credential is hashed in its
+/// own namespace, so that a certificate, which is public, can't be used as a token.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialDigest([u8; 32]);
 
 impl CredentialDigest {
-    /// The digest of the whole text of a token or of a session.
+    /// The digest of the full text of a token or of a login session.
     pub fn of_token(text: &str) -> Self {
         Self::of("token", text.as_bytes())
     }
@@ -105,8 +105,8 @@ pub struct Credential {
     pub subject: Option<String>,
     /// The name of the computer that has the certificate, as reported by the client.
     pub device: Option<String>,
-    /// The login with which this link, session or invitation was made. This credential ends when
-    /// that login does. The parent of an invitation is an admin's login, and so may belong to
+    /// The login that created this link, session or invitation. This credential becomes invalid
+    /// when that login ends. The parent of an invitation is an admin's login, and so may belong to
     /// another identity.
     pub parent: Option<CredentialId>,
     /// The invitation that was exchanged for this certificate.
@@ -118,7 +118,7 @@ pub struct Credential {
 pub struct NewCredential {
     pub kind: CredentialKind,
     pub digest: CredentialDigest,
-    /// `None`: the default of its kind.
+    /// `None` selects the default lifetime for this kind of credential.
     pub lifetime: Option<Duration>,
     /// See [`Credential::subject`].
     pub subject: Option<String>,
@@ -158,10 +158,11 @@ pub enum LoginRefusal {
     Unknown,
     #[error("this login has expired: log in again, or ask an admin for a new invitation or token")]
     Expired,
-    /// The manager may have missed the removal of the credential.
+    /// The manager's store may be stale, so it can't tell whether the credential has been removed.
     #[error(
-        "this manager is out of touch with the leader, and can't check logins: if no manager can, the \
-         cluster has lost its quorum, and an admin can see why with `shoal status` on a manager"
+        "this manager has lost contact with the leader, and can't verify logins. If this happens \
+         on every manager, the cluster has lost its quorum: an admin can run `shoal status` on a \
+         manager to see why"
     )]
     OutOfTouch,
 }

@@ -5,14 +5,15 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What somebody may do in a stack. Each role includes those before it.
+/// A level of permission in a stack. Each role includes the permissions of the roles listed before
+/// it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// Sees state and logs, but no environment.
+    /// Can read state and logs, but not environment variables.
     Viewer,
     /// Can change its stacks and exec into their containers, and so has access to their secrets.
     Deployer,
-    /// Is root on every node.
+    /// Has root access to every node.
     Admin,
 }
 
@@ -76,9 +77,9 @@ pub enum GrantChange {
     /// given, only those are removed. Otherwise the given stacks are removed, or the whole grants
     /// if no stacks are given.
     Remove {
-        /// `None`: grants of any role.
+        /// `None` matches grants of any role.
         role: Option<Role>,
-        /// Empty: grants for any stacks.
+        /// An empty list matches grants for any stacks.
         stacks: Vec<StackPattern>,
         hosts: Vec<HostPattern>,
         ports: Vec<PortRange>,

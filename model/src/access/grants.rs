@@ -8,8 +8,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A list of grants that never changes, so its index can't be stale. Clones share both, and only
-/// the list is stored or sent.
+/// An immutable list of grants with an index, which therefore can't be stale. Clones share the list
+/// and the index. Only the list is serialized.
 #[derive(Clone, Deserialize)]
 #[serde(from = "Vec<Grant>")]
 pub struct Grants(Arc<Indexed>);
@@ -29,8 +29,8 @@ impl Grants {
         self.0.highest_role
     }
 
-    /// The highest role of the grants that [cover](Grant::covers) `stack`. For `None` see
-    /// [`super::Access`].
+    /// The highest role of the grants that [cover](Grant::covers) `stack`. See [`super::Access`]
+    /// for the meaning of a `stack` of `None`.
     pub(super) fn role_in(&self, stack: Option<&str>) -> Option<Role> {
         let Indexed { highest_role, by_name, by_prefix, list: _ } = &*self.0;
         if *highest_role == Some(Role::Admin) {

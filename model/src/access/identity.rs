@@ -24,7 +24,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Its rights.
+    /// Returns the identity's permissions.
     pub fn access(&self) -> Access {
         Access::sharing(self.name.clone(), self.grants.clone())
     }
@@ -33,9 +33,9 @@ impl Identity {
 /// How an identity gets its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityKind {
-    /// Exchanges an invitation for a certificate, on each computer.
+    /// A person, who exchanges an invitation for a certificate on each computer.
     Person,
-    /// Has one token from the start.
+    /// A machine identity, which gets its single token when it is created.
     Token,
     /// Represents everyone whose token from a provider matches the rule. Each login gets a session.
     Oidc(OidcRule),
@@ -51,14 +51,14 @@ pub struct IdentityView {
 /// The caller on whose behalf a node sends a request to the managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
-    /// The store records it as the author of any change.
+    /// The caller's name, which the store records as the author of any change.
     pub name: String,
     /// The credential by which the leader looks up the caller's permissions. `None` means root.
     pub credential: Option<CredentialId>,
 }
 
 impl Actor {
-    /// Somebody with all rights.
+    /// Creates a caller with all permissions.
     pub fn root(name: impl Into<String>) -> Self {
         Self { name: name.into(), credential: None }
     }
@@ -78,8 +78,8 @@ pub struct Authenticated {
 }
 
 impl Authenticated {
-    /// The caller as the managers know it. Its name is that of the identity, followed by `/` and
-    /// the subject if there is one.
+    /// Returns the caller as it is identified to the managers. Its name is the identity's name,
+    /// followed by `/` and the subject if there is one.
     pub fn actor(&self) -> Actor {
         let name = self.access.name();
         let name =

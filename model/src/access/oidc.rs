@@ -17,7 +17,7 @@ pub const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
 /// The issuer of the tokens of jobs at gitlab.com.
 pub const GITLAB_ISSUER: &str = "https://gitlab.com";
 
-/// A server whose signed tokens say who a person or a CI job is.
+/// An OpenID Connect provider, whose signed tokens identify a person or a CI job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provider {
     pub id: ProviderId,
@@ -31,7 +31,8 @@ pub struct ProviderSpec {
     pub name: String,
     /// The URL that must match the `iss` claim of the provider's tokens exactly.
     pub issuer: String,
-    /// CAs that are trusted for its TLS, besides those of the system.
+    /// The CAs that are trusted for TLS connections to the provider, in addition to the system's
+    /// CAs.
     pub authorities_der: Vec<Vec<u8>>,
     pub purpose: Purpose,
 }
@@ -48,7 +49,7 @@ pub enum Purpose {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OauthClient {
     pub id: String,
-    /// `None` for a public client. Empty in lists.
+    /// The client secret. `None` for a public client, and blanked in list responses.
     pub secret: Option<Redacted<String>>,
     /// The scopes that a login asks for, besides `openid`.
     pub scopes: Vec<String>,
@@ -62,11 +63,11 @@ pub enum CiSystem {
     Other,
 }
 
-/// Which tokens of a provider log in as an identity.
+/// A rule that selects the provider tokens that may log in as an identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OidcRule {
     pub provider_id: ProviderId,
-    /// A token must have all of these. A rule without any matches nothing.
+    /// The claims that a token must all have. A rule without claims matches no token.
     pub claims: BTreeMap<String, String>,
     /// How long a login lasts.
     pub lifetime: Duration,

@@ -1,4 +1,4 @@
-//! What a grant names: stacks, host names and ports.
+//! The patterns in a grant: stacks, host names and ports.
 
 use crate::primitives::error::printable;
 use crate::route::Host;
@@ -11,7 +11,7 @@ pub(super) const STACK_PATTERN_BYTES_MAX: usize = 64;
 /// The maximum length of invalid input that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 80;
 
-/// A part of a grant that can't be read.
+/// An error from parsing a part of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GrantError {
     #[error("`{0}` is not a role: use `viewer`, `deployer` or `admin`")]

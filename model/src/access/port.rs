@@ -1,4 +1,4 @@
-//! The access port, on which the managers serve the API and the dashboard to those who log in.
+//! The access port, on which the managers serve the API and the dashboard to authenticated users.
 //!
 //! See `docs/reference/access-port.md`.
 
@@ -29,7 +29,7 @@ pub const SETTLE_TIME_MAX: Duration = Duration::from_secs(5);
 const TEXT_CHARS_MAX: usize = 512;
 const FIREWALL_LINES_MAX: usize = 4;
 
-/// What a client needs in order to reach the port. It holds no secret.
+/// The information that a client needs to connect to the access port. It contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PortView {
     pub is_open: bool,
@@ -37,17 +37,17 @@ pub struct PortView {
     pub name: Option<Host>,
     /// DER of [`AccessPort::root`]. It is empty until the port is first opened.
     pub root_der: Vec<u8>,
-    /// In the order of their names.
+    /// The managers, sorted by name.
     pub managers: Vec<PortManager>,
 }
 
-/// A manager, as the clients of the port reach it.
+/// A manager and the addresses at which clients reach its access port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortManager {
     pub node_id: NodeId,
     pub name: String,
-    /// The public addresses that an admin has confirmed, and then the one that the other managers
-    /// use.
+    /// The public addresses that an admin has confirmed, followed by the address at which the other
+    /// managers reach this manager.
     pub addresses: Vec<IpAddr>,
     /// Whether its node has a session with the leader.
     pub is_up: bool,
@@ -67,8 +67,8 @@ impl PortView {
         named.chain(addresses.map(|ip| SocketAddr::new(*ip, self.number).to_string())).collect()
     }
 
-    /// The `HOST:PORT` for a link or a token that the manager `own` hands out now. `None` while the
-    /// port is closed.
+    /// Returns the `HOST:PORT` to put into a link or a token that the manager `own` issues now.
+    /// `None` while the port is closed.
     ///
     /// If the port has no DNS name, the host is a manager that is up, preferably one with a public
     /// address. Among those `own` is preferred, because the leader takes a while to notice that
@@ -105,7 +105,8 @@ pub fn origin_of(authority: &str) -> String {
 /// [`SETTLE_TIME_MAX`] for its listener to match the expected state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckAccessPort {
-    /// The port and the [pin](PortView::pin) of its root. `None`: it is closed.
+    /// The port number and the [pin](PortView::pin) of its root certificate. `None` if the port
+    /// should be closed.
     pub expected: Option<(u16, [u8; 32])>,
 }
 

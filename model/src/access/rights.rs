@@ -26,7 +26,7 @@ impl Access {
         Self::sharing(name.into(), list.into())
     }
 
-    /// As [`Self::new`], for grants that have their index already.
+    /// Like [`Self::new`], but reuses grants that are already indexed.
     pub(super) const fn sharing(name: String, grants: Grants) -> Self {
         Self { name, grants }
     }

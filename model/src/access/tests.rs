@@ -1,4 +1,5 @@
-//! Grants as users write and read them, and what they are refused with.
+//! Tests of grants: role checks, parsing and formatting, and the permission errors that name a
+//! missing grant.
 
 use super::{Access, Grant, Grants, HostPattern, Role, StackPattern};
 use crate::codec;

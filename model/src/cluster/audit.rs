@@ -7,7 +7,7 @@ use crate::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What the cluster stores about its audit log.
+/// The audit log settings in the cluster object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditSettings {
     /// Whether to record, as set by an admin. If unset, managers record while the cluster has a
@@ -36,14 +36,14 @@ pub enum Destination {
     Syslog { address: String },
 }
 
-/// What prevents a manager from recording or sending audit records. It contains no error text, so
-/// it is safe to show to all users.
+/// The problems that prevent a manager from recording or sending audit records. This type contains
+/// no error text, so it is safe to show to all users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTrouble {
     pub since: Timestamp,
-    /// The manager's disk accepts no audit records.
+    /// The manager can't write audit records to its disk.
     pub is_disk_failing: bool,
-    /// The receivers that accept no audit records from this manager.
+    /// The receivers to which this manager can't deliver audit records.
     pub receivers: Vec<ReceiverId>,
 }
 

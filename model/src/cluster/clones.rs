@@ -21,7 +21,7 @@ pub struct OtherMachine {
     pub choice: Choice,
 }
 
-/// What the operator has decided about an [`OtherMachine`].
+/// The operator's decision about an [`OtherMachine`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Choice {
     Open,
@@ -46,7 +46,7 @@ pub struct AdmitMachine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Admission {
     Granted {
-        /// The address that the leader sees the machine at.
+        /// The machine's address, as seen by the leader.
         addr: IpAddr,
     },
     /// It is not known yet whether the node's former machine still runs.

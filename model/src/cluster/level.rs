@@ -44,7 +44,8 @@ pub fn allowed_by<'a>(nodes: impl Iterator<Item = &'a Node>) -> u32 {
     each.min().unwrap_or(BASELINE)
 }
 
-/// What the user must do next for the cluster to reach `level`; `None` if no node blocks it.
+/// Returns the user's next step for the cluster to reach `level`, or `None` if no node blocks that
+/// level.
 pub fn next_step(nodes: &[&Node], level: u32) -> Option<String> {
     let older = names(nodes, |node| node.description.is_some() && of_node(node) < level);
     older.map(|names| format!("upgrade or remove {names}")).or_else(|| {

@@ -30,7 +30,7 @@ pub struct ClusterSpec {
     pub name: String,
     /// Set by the user.
     pub labels: Labels,
-    /// Ended tasks kept per slot.
+    /// The number of terminated tasks to keep per slot.
     pub task_history_max: u64,
     /// Raft entries between two snapshots.
     pub snapshot_interval_entries: u64,
@@ -49,20 +49,20 @@ pub struct ClusterSpec {
     pub address_pools: Vec<Ipv4Net>,
     /// Prefix length of a subnet that is taken from a pool.
     pub subnet_prefix_len: u8,
-    /// The pool from which the nodes' mesh addresses are allocated; between /8 and /24. Set when
-    /// the cluster is created.
+    /// The pool from which the nodes' WireGuard mesh addresses are allocated; between /8 and /24.
+    /// Set when the cluster is created.
     pub mesh_pool: Ipv4Net,
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
-    /// Raft entries that stay in the log after a snapshot; zero: the default.
+    /// The number of Raft entries that stay in the log after a snapshot. Zero selects the default.
     pub log_entries_kept: u64,
     /// The user has removed the ingress network, so none is made automatically.
     pub manual_ingress: bool,
     /// The WireGuard port of nodes that don't set their own. Set when the cluster is made.
     pub data_path_port: Option<u16>,
-    /// Managers seal their keys with [`Cluster::unlock_key`].
+    /// Whether managers encrypt their keys with [`Cluster::unlock_key`].
     pub autolock: bool,
-    /// A change of this number replaces the certificate authority.
+    /// Changing this number triggers a rotation of the certificate authority.
     pub force_rotate: u64,
     /// Services that sign certificates instead of the managers, tried in order.
     pub external_cas: Vec<ExternalCa>,
@@ -75,8 +75,8 @@ pub struct ClusterSpec {
     pub proxy: ProxySettings,
     /// Whether Traefik labels on services create routes.
     pub traefik_labels: bool,
-    /// Whether tasks reach the cloud's metadata service. `None` in a cluster from 0.1.0 whose
-    /// operator has not chosen yet; all tasks reach it then.
+    /// Whether tasks can reach the cloud's metadata service. `None` in a cluster created by 0.1.0
+    /// whose operator has not chosen yet, in which case all tasks can reach it.
     #[serde(default, with = "Setting::<9, 102>")]
     pub cloud_metadata: Option<CloudMetadata>,
     #[serde(default, with = "Setting::<9, 142>")]
@@ -148,14 +148,14 @@ pub struct Heartbeats {
 pub struct ExternalCa {
     pub url: String,
     pub options: Labels,
-    /// DER of the root that it signs with; `None`: [`Cluster::root_ca`].
+    /// DER of the root certificate that this service signs with. `None` means [`Cluster::root_ca`].
     pub root_der: Option<Vec<u8>>,
 }
 
 /// Raft's timing, in Docker's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftTicks {
-    /// About how long a leader may be silent before it is replaced, in steps of 50 ms.
+    /// The approximate election timeout, in steps of 50 ms.
     pub election: u32,
     /// The leader's heartbeat interval, in steps of 100 ms. It is capped at a fifth of the election
     /// timeout.
@@ -240,14 +240,14 @@ pub struct RootCa {
 }
 
 impl RootCa {
-    /// Whether the managers can sign with it themselves.
+    /// Whether the managers have this CA's private key, and so can sign certificates themselves.
     pub fn has_key(&self) -> bool {
         !self.key_der.0.is_empty()
     }
 }
 
-/// The settings of the access port. They stay when it is closed, so that all logins work again once
-/// it is opened.
+/// The settings of the access port. They are kept while the port is closed, so that all logins work
+/// again when it is reopened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessPort {
     pub is_open: bool,
@@ -262,7 +262,7 @@ pub struct AccessPort {
 }
 
 impl AccessPort {
-    /// A copy for users.
+    /// Removes the CA's private key, so that the settings can be shown to users.
     #[must_use]
     pub fn without_key(mut self) -> Self {
         self.root.key_der.0.clear();
@@ -274,9 +274,9 @@ impl AccessPort {
 /// [`Trust`], so any two nodes accept each other at all times.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootRotation {
-    /// Nodes learn to trust this next CA. It signs nothing yet.
+    /// Nodes add this new CA to their trusted roots. It does not sign certificates yet.
     Announcing(RootCa),
-    /// The next CA has become [`Cluster::root_ca`]. Nodes still trust this former one.
+    /// The new CA has become [`Cluster::root_ca`]. This is the old CA, which nodes still trust.
     Retiring(RootCa),
 }
 
@@ -298,7 +298,7 @@ pub struct Trust {
     pub other_root_der: Option<Vec<u8>>,
 }
 
-/// A key that an operator keeps: it opens a locked manager or a backup.
+/// A key kept by the operator, which unlocks a locked manager or a backup.
 pub type UnlockKey = Redacted<[u8; 32]>;
 
 /// The secret half of a join token.
@@ -308,7 +308,7 @@ pub struct JoinSecret {
     pub secret: Redacted<String>,
     /// The token is refused after this time.
     pub expires_at: Option<Timestamp>,
-    /// Joins left; refused at zero.
+    /// The number of joins that the token still allows. At zero, the token is refused.
     pub uses_left: Option<u64>,
 }
 
@@ -335,11 +335,12 @@ pub struct Cluster {
     pub worker_secret: JoinSecret,
     /// The secret that lets managers join.
     pub manager_secret: JoinSecret,
-    /// Raft ids given out so far; the next manager gets the next one.
+    /// The highest Raft id assigned so far. The next manager gets the following id.
     pub last_raft_id: u64,
-    /// The fence timeout before it was last shortened, or the node timeout was raised.
+    /// The previous fence timeout. Set when the fence timeout is shortened or the node timeout is
+    /// raised.
     pub former_fence: Option<FormerFence>,
-    /// The key that managers seal their own keys with.
+    /// The key with which managers encrypt their own keys.
     pub unlock_key: Option<UnlockKey>,
     pub root_rotation: Option<RootRotation>,
     /// Replaces `unlock_key`, but only once a user has received it. Otherwise a crash could leave
@@ -349,10 +350,10 @@ pub struct Cluster {
     /// specify this version are still accepted, because a client does not expect reading a key to
     /// change the version.
     pub version_before_key: Option<crate::Version>,
-    /// Demoted managers that can still sign certificates, because no rotation of the root has shut
-    /// them out. The newest 64 are kept.
+    /// Demoted managers that can still sign certificates, because the root CA has not been rotated
+    /// since they had its key. The newest 64 are kept.
     pub former_managers: Vec<FormerManager>,
-    /// The newest 64, oldest first.
+    /// The newest 64 single-use join tokens, oldest first.
     pub single_use_tokens: Vec<SingleUseToken>,
     pub backup_policy: Option<ClusterBackupPolicy>,
     pub backups: Backups,
@@ -387,13 +388,14 @@ pub struct FormerManager {
 }
 
 impl FormerManager {
-    /// Tells the user what to rotate after the node's removal.
+    /// Returns advice for the user on what to rotate after the node's removal.
     pub fn advice(&self) -> String {
         format!(
-            "node `{}` was a manager, and knew every key and secret of the cluster. If you don't trust the \
-             machine, replace the ACME account's key, the sites' keys and the local root with `shoal cert rotate \
-             account sites local-root`, run `shoal swarm unlock-key --rotate` (with autolock), and change the \
-             secrets. In any case run `shoal swarm ca --rotate`, which clears this warning",
+            "node `{}` was a manager, and had access to every key and secret of the cluster. If \
+             you don't trust the machine, replace the ACME account's key, the sites' keys and the \
+             local root with `shoal cert rotate account sites local-root`, run `shoal swarm \
+             unlock-key --rotate` (with autolock), and change the secrets. In any case run `shoal \
+             swarm ca --rotate`, which clears this warning",
             self.name
         )
     }
@@ -409,7 +411,7 @@ pub struct FormerFence {
 }
 
 impl Cluster {
-    /// The roots that every node should have now.
+    /// The root certificates that every node should currently trust.
     pub fn trust(&self) -> Trust {
         let other = self.root_rotation.as_ref().map(RootRotation::other);
         Trust {
@@ -426,7 +428,7 @@ impl Cluster {
         former.drain(..former.len().saturating_sub(FORMER_MANAGERS_MAX));
     }
 
-    /// The services that sign for `root`.
+    /// The external CAs that sign certificates with `root`.
     pub fn external_cas_of<'a>(&'a self, root: &'a RootCa) -> impl Iterator<Item = &'a ExternalCa> {
         let current = &self.root_ca.certificate_der;
         let all = self.spec.external_cas.iter();

@@ -26,22 +26,22 @@ pub const MACHINE_NETWORKS_MAX: usize = 256;
 /// Maximum number of [`NodeDescription::local_addresses`].
 pub const MACHINE_ADDRESSES_MAX: usize = 256;
 
-/// Whether a node takes tasks.
+/// Whether a node accepts tasks.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum Availability {
-    /// Takes new tasks.
+    /// The node accepts new tasks.
     #[default]
     Active,
-    /// Keeps its tasks, takes no new ones.
+    /// The node keeps its tasks, but accepts no new ones.
     Pause,
     /// The node's tasks are moved away, and it takes no new ones.
     Drain,
 }
 
 impl Availability {
-    /// The word in Docker's API.
+    /// The name of this value in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -60,7 +60,7 @@ pub struct NodeSpec {
     pub labels: Labels,
     /// The desired role; [`Node::role`] is the actual role.
     pub role: NodeRole,
-    /// Whether it takes tasks.
+    /// Whether the node accepts tasks.
     pub availability: Availability,
     /// How long a drain waits for replacements and jobs before it stops what is left, in
     /// milliseconds. `None` means [`DRAIN_TIMEOUT_DEFAULT`], and 0 stops everything at once.
@@ -71,10 +71,10 @@ pub struct NodeSpec {
 /// The default of [`NodeSpec::drain_timeout_ms`].
 pub const DRAIN_TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
 
-/// The times of a node's drain.
+/// The timing of a node's drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Drain {
-    /// By the managers' clock.
+    /// When the drain began, by the managers' clock.
     pub began_at: Timestamp,
     pub timeout: Duration,
 }
@@ -95,9 +95,9 @@ pub struct NodeDescription {
     pub engine_labels: Labels,
     /// The newest feature level that its binary supports.
     pub feature_level_max: u32,
-    /// Where others reach the control port of this node.
+    /// The address at which other nodes reach this node's control port.
     pub control_addr: Option<SocketAddr>,
-    /// Where others reach the bulk port of this node.
+    /// The address at which other nodes reach this node's bulk port.
     pub bulk_addr: Option<SocketAddr>,
     /// The node's WireGuard settings, or `None` while it takes no part in the mesh.
     pub wireguard: Option<WireGuardDescription>,
@@ -112,12 +112,13 @@ pub struct NodeDescription {
     /// The address at which other nodes reach its WireGuard port, if different from its control
     /// address.
     pub data_path_addr: Option<IpAddr>,
-    /// Set while the node's disk is nearly full. The node then accepts only tasks whose data it has
-    /// or whose predecessor it ran.
+    /// Set while the node's disk is nearly full. The node then accepts a task only if it has the
+    /// task's data, or ran the task's predecessor.
     pub disk_shortage: Option<DiskShortage>,
     /// Set while the machine has very little memory available. This is only informational.
     pub is_short_of_memory: bool,
-    /// Set from the start of the machine's shutdown until its next session. It then takes no tasks.
+    /// Set from the start of the machine's shutdown until it reconnects. The node accepts no tasks
+    /// during that time.
     pub is_shutting_down: bool,
     /// User-facing notes on what the leader has changed or dropped in the node's report. Entries
     /// that the node itself sends are discarded.
@@ -130,7 +131,7 @@ pub struct NodeDescription {
     /// Such a node may be a clone that can't reach its original.
     #[serde(default, with = "crate::codec::Added::<10, 740>")]
     pub moved_at: Option<Timestamp>,
-    /// IPv6 is the machine's only outbound access, so its tasks need an address of that family.
+    /// The machine has outbound access only over IPv6, so its tasks need an IPv6 address.
     #[serde(default, with = "crate::codec::Added::<10, 480>")]
     pub is_ipv6_only: bool,
     /// The projects that a migration has stopped in the machine's Docker, but has not deployed yet.
@@ -147,7 +148,7 @@ pub struct NodeDescription {
     pub taken_ports: Vec<(Protocol, u16)>,
 }
 
-/// A service or a standalone container that was filling a disk with data on it.
+/// A service or a standalone container that was filling up a disk on which data is stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskFiller {
     pub name: String,
@@ -161,7 +162,7 @@ impl DiskFiller {
     pub const NAMED_MAX: usize = 4;
 }
 
-/// What a node has done about a [`DiskFiller`], the mildest first.
+/// The action that a node has taken against a [`DiskFiller`]. The mildest action is listed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskRemedy {
     /// The filler was only reported and not stopped, because it has data or is a standalone
@@ -187,7 +188,7 @@ impl std::fmt::Display for DiskRemedy {
     }
 }
 
-/// What the file system of a node's data root is nearly out of.
+/// The resource that is nearly exhausted on the file system of a node's data root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskShortage {
     Space,
@@ -219,7 +220,7 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    /// The word in Docker's API.
+    /// The name of this value in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -234,9 +235,9 @@ impl NodeState {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub state: NodeState,
-    /// Why it is in that state.
+    /// The reason for the node's state.
     pub message: String,
-    /// The address that its session comes from, as the leader sees it; port removed for display.
+    /// The IP address from which the node is connected, as seen by the leader, without the port.
     pub addr: String,
 }
 
@@ -249,9 +250,9 @@ impl NodeStatus {
 /// The Raft membership of a node that is a manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerStatus {
-    /// Raft's own id.
+    /// The manager's id within Raft.
     pub raft_id: RaftNodeId,
-    /// Where its peers reach it.
+    /// The address at which the other managers reach this manager.
     pub addr: SocketAddr,
 }
 
@@ -289,8 +290,8 @@ pub struct Node {
     /// The data on the node's disk that the records of volumes don't account for.
     #[serde(default, with = "crate::codec::Added::<9, 14>")]
     pub data: crate::storage::found::NodeData,
-    /// The last few times at which its manager got a new Raft log in place of a damaged one, oldest
-    /// first.
+    /// The last few times at which this manager's damaged Raft log was replaced with a new one,
+    /// oldest first.
     #[serde(default, with = "crate::codec::Added::<9, 900>")]
     pub logs_replaced_at: Vec<Timestamp>,
     /// The other machines that have this node's key, oldest first.
@@ -329,12 +330,12 @@ impl Node {
         self.other_machines.iter().find(|other| other.mark == mark).map(|other| other.choice)
     }
 
-    /// The volume plugins that it has reported.
+    /// The volume plugins that the node has reported.
     pub fn volume_plugins(&self) -> &[crate::storage::support::VolumePlugin] {
         self.description.as_ref().map_or(&[], |description| &description.volumes.plugins)
     }
 
-    /// The platform that it has reported.
+    /// The platform that the node has reported.
     pub fn platform(&self) -> Option<crate::spec::Platform> {
         let NodeDescription { os, architecture, .. } = self.description.as_ref()?;
         Some(crate::spec::Platform { os: os.clone(), architecture: architecture.clone() })
@@ -351,12 +352,13 @@ impl Node {
         }
     }
 
-    /// The units of a generic resource that it has.
+    /// The node's units of the generic resource `kind`.
     pub fn generic_resource(&self, kind: &str) -> Option<&GenericResource> {
         self.description.as_ref()?.generic_resources.get(kind)
     }
 
-    /// How many units it has of a kind, or of `KIND=NAME`.
+    /// Returns how many units of a generic resource the node has. `key` is a kind, or `KIND=NAME`
+    /// for one named unit.
     pub fn generic_count(&self, key: &str) -> u64 {
         match key.split_once('=').map(|(kind, name)| (self.generic_resource(kind), name)) {
             None => self.generic_resource(key).map_or(0, GenericResource::count),
@@ -375,7 +377,8 @@ impl Node {
         self.description.as_ref().map_or(&[], |description| &description.taken_ports)
     }
 
-    /// What the leader has changed in the node's last report, as one text; `None` if nothing.
+    /// Returns the leader's corrections to the node's last report, joined into one string. `None`
+    /// if there are none.
     pub fn corrections(&self) -> Option<String> {
         let all = &self.description.as_ref()?.corrections;
         (!all.is_empty()).then(|| all.join("; "))
@@ -387,7 +390,7 @@ impl Node {
         matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
     }
 
-    /// Its machine is shutting down, or has shut down and is not back yet.
+    /// Whether the node's machine is shutting down, or has shut down and not reconnected yet.
     pub fn is_shutting_down(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.is_shutting_down)
     }

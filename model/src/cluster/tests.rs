@@ -1,4 +1,4 @@
-//! The fence that a leader must wait for, while the settings change.
+//! Tests of the fence timeout that a leader must wait for when the cluster's settings change.
 
 use super::{ClusterSpec, SLOWDOWN_MAX};
 use crate::{Cluster, Timestamp, testing};

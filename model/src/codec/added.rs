@@ -43,12 +43,12 @@ pub(super) struct Section {
     bytes: Vec<u8>,
     #[serde(skip)]
     bytes_read: usize,
-    /// Some occurrence differs from the default.
+    /// Whether any occurrence of the field differs from the default.
     #[serde(skip)]
     filled: bool,
 }
 
-/// The state of one call of the codec.
+/// The state of one encode or decode call.
 #[derive(Debug, Default)]
 pub(super) struct Pass {
     pub(super) sections: Vec<Section>,
@@ -73,7 +73,8 @@ thread_local! {
 }
 
 impl Pass {
-    /// Starts a pass on this thread, and returns the one that it interrupts.
+    /// Starts a pass (one encode or decode call) on this thread, and returns the outer pass that it
+    /// interrupts, if any.
     pub(super) fn begin(sections: Vec<Section>, level_max: u32) -> Option<Self> {
         PASS.replace(Some(Self { sections, level_max, level_needed: None, inside: None }))
     }
@@ -137,7 +138,8 @@ pub fn with_all_fields<T>(body: impl FnOnce() -> T) -> T {
     value
 }
 
-/// `None` outside of a pass: the frozen protocols have no added fields.
+/// Runs `body` on the current pass. Returns `None` outside of a pass, as in the frozen protocols,
+/// which have no added fields.
 fn with_pass<T>(body: impl FnOnce(&mut Pass) -> T) -> Option<T> {
     PASS.with_borrow_mut(|pass| pass.as_mut().map(body))
 }

@@ -1,4 +1,4 @@
-//! bincode, with its one configuration.
+//! Encodes and decodes with bincode, always with the same configuration.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::de::read::{BorrowReader, Reader};
@@ -23,11 +23,14 @@ pub enum CodecError {
     /// The bytes are not a value of the expected type.
     #[error("failed to decode a value")]
     Decode(#[source] DecodeError),
-    /// There is not even a format byte.
+    /// The input is empty, so even the format byte is missing.
     #[error("the value is empty")]
     Empty,
-    /// A format from before the baseline.
-    #[error("format version {found} was written by an unreleased Shoal that this one can't follow")]
+    /// The format is older than the oldest supported (baseline) format.
+    #[error(
+        "format version {found} was written by an unreleased version of Shoal, and can't be read \
+         by this version"
+    )]
     Obsolete { found: u8 },
     /// A newer (or damaged) format.
     #[error("format version {found} is not supported by this binary")]
@@ -35,7 +38,7 @@ pub enum CodecError {
     /// The value has a setting that its reader does not support.
     #[error("a setting needs feature level {level}: upgrade every node")]
     NeedsLevel { level: u32 },
-    /// Bytes follow the value: it was cut from something else, or is damaged.
+    /// Extra bytes follow the value, so the input is part of something else, or is damaged.
     #[error("{count} trailing bytes after the value")]
     TrailingBytes { count: usize },
 }
@@ -49,7 +52,7 @@ pub(super) fn write<T: Serialize + ?Sized>(
         .map_err(CodecError::Encode)
 }
 
-/// The value at the start of `bytes`, and the rest.
+/// Decodes the value at the start of `bytes`, and returns it with the remaining bytes.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
     let mut decoder = DecoderImpl::new(Metered(bytes), CONFIG, ());
     let BorrowCompat(value) =
@@ -58,8 +61,8 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Code
 }
 
 thread_local! {
-    /// The memory that values may still take, in bytes. Added fields are read by nested calls,
-    /// which share it.
+    /// The remaining memory budget for decoded values, in bytes. The nested calls that read added
+    /// fields share this budget.
     static SPACE: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
@@ -76,8 +79,9 @@ pub(super) fn within<T>(space: usize, reads: impl FnOnce() -> T) -> (T, usize) {
 struct Metered<'a>(&'a [u8]);
 
 impl Metered<'_> {
-    /// The estimated memory per byte of a number's or length's maximum width. It is generous,
-    /// because parsed strings and struct padding take more memory than the fields that are read.
+    /// The memory charged for each byte of the maximum width of a number or length. The estimate is
+    /// generous, because parsed strings and struct padding take more memory than the fields that
+    /// are read.
     const NUMBER_WEIGHT: usize = 8;
 
     fn spend(bytes: usize) -> Result<(), DecodeError> {
@@ -93,8 +97,8 @@ impl Reader for Metered<'_> {
         Ok(())
     }
 
-    /// bincode calls this for each number, with the number's greatest width. After `None` it calls
-    /// [`Self::read`].
+    /// bincode calls this for each number, with the number's maximum width. If this returns `None`,
+    /// bincode calls [`Self::read`].
     fn peek_read(&mut self, width: usize) -> Option<&[u8]> {
         // Single bytes are mostly the elements of a buffer, so they are counted without
         // `NUMBER_WEIGHT`.

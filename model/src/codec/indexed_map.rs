@@ -9,12 +9,12 @@ use std::fmt;
 /// A record of an [`IndexedMap`].
 pub trait Indexed: Clone {
     type Id: Ord + Copy + fmt::Debug;
-    /// The second key. Several records may have the same one.
+    /// The secondary key. Several records may have the same one.
     type Key: Ord + Copy + fmt::Debug;
 
     fn id(&self) -> Self::Id;
 
-    /// The second keys of this record.
+    /// The secondary keys of this record.
     fn keys(&self) -> impl Iterator<Item = Self::Key>;
 }
 
@@ -41,7 +41,7 @@ impl<R: Indexed> IndexedMap<R> {
         self.records.insert(id, record);
     }
 
-    /// Takes a record out, if it is there.
+    /// Removes and returns the record with this id, if it exists.
     pub fn remove(&mut self, id: &R::Id) -> Option<R> {
         let record = self.records.remove(id)?;
         for key in record.keys() {
@@ -57,7 +57,8 @@ impl<R: Indexed> IndexedMap<R> {
         entries.filter_map(|entry| self.records.get(entry.1.as_ref()?))
     }
 
-    /// The records that have any second key. A record appears once for each of its keys.
+    /// The records that have at least one secondary key. A record appears once for each of its
+    /// keys.
     pub fn with_any_key(&self) -> impl Iterator<Item = &R> {
         self.index.iter().filter_map(|entry| self.records.get(entry.1.as_ref()?))
     }

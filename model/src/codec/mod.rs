@@ -1,4 +1,5 @@
-//! The one codec: bincode 2, and tagged sections for fields that were added later.
+//! The codec for stored values and messages: bincode 2, plus tagged sections for fields that were
+//! added later.
 //!
 //! Bytes are `11 | value`, or `12 | sections | value` if an added field differs from its default.
 //! The positions in a value never change: an enum gains variants at its end, and a struct gains

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct Opaque<T>(Arc<dyn Deref<Target = T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {
-    /// Takes a `T`, or an `Arc<T>` that is shared already.
+    /// Accepts a `T` or an existing `Arc<T>`.
     pub fn new(value: impl Into<Arc<T>>) -> Self {
         Self(Arc::new(value.into()))
     }

@@ -1,4 +1,4 @@
-//! Readers and writers of different feature levels.
+//! Compatibility tests between readers and writers of different feature levels.
 
 use super::*;
 use crate::messages::session;
@@ -21,7 +21,8 @@ struct Level2 {
     children: Vec<Self>,
 }
 
-/// Newer fields lie inside older ones, and older ones inside newer ones.
+/// A recursive test type, which nests newer fields inside older ones and older fields inside newer
+/// ones.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Level3 {
     #[serde(with = "Added::<3, 1>")]

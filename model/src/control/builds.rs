@@ -1,4 +1,4 @@
-//! For which platforms an image is built, and on which nodes.
+//! Build planning: which platforms an image is built for, and on which nodes.
 
 use crate::NodeId;
 use crate::spec::Platform;
@@ -11,8 +11,8 @@ pub struct WantedBuild {
     /// services.
     pub platforms: Vec<Platform>,
     pub services: Vec<ImageUser>,
-    /// Another node of the same platform may build the image, if the asking node is short of
-    /// memory.
+    /// Whether another node of the same platform may build the image if the requesting node is low
+    /// on memory.
     #[serde(default, with = "crate::codec::Added::<10, 427>")]
     pub may_move: bool,
     /// The image's repository, which is the key under which nodes have recorded the memory use of
@@ -25,17 +25,17 @@ pub struct WantedBuild {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageUser {
     pub constraints: Vec<String>,
-    /// The platforms that the user has restricted it to.
+    /// The platforms that the user has restricted the service to.
     pub platforms: Vec<Platform>,
-    /// The names of its volumes.
+    /// The names of the service's volumes.
     pub volumes: Vec<String>,
 }
 
 /// How an image is built.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildPlan {
-    /// One part for each platform to build. Empty if no platform was named, and only the asking
-    /// node's platform is needed.
+    /// One part for each platform to build. Empty if no platform was specified, and only the
+    /// requesting node's platform is needed.
     pub parts: Vec<BuildPart>,
     /// One warning for each skipped platform, explaining how to get it built, and one if the build
     /// moves off the requesting node for lack of memory.

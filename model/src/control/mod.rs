@@ -49,11 +49,11 @@ use std::net::SocketAddr;
 /// overflows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardedRequest {
-    /// The node that asked.
+    /// The node that sent the original request.
     pub caller: NodeId,
-    /// The user of the forwarding manager's API, if the request came from there.
+    /// The user who called the forwarding manager's API, if the request came through that API.
     pub user: Option<String>,
-    /// An earlier attempt may have taken effect already.
+    /// Whether this is a retry of an attempt that may already have taken effect.
     pub repeated: bool,
     pub request: ControlRequest,
     /// The credential that the user logged in with. `None` means root, so a leader that can't
@@ -153,7 +153,7 @@ pub struct RaftRejoinRequest {
 /// Asks a node for the log of a task's container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LogsRequest {
-    /// The tasks; empty: none.
+    /// The tasks whose logs are requested. An empty list selects no task.
     pub task_ids: Vec<TaskId>,
     /// Keep streaming new lines as they arrive.
     pub follow: bool,
@@ -167,9 +167,10 @@ pub struct LogsRequest {
     pub until: Option<Timestamp>,
     /// Only the last N lines of each container.
     pub tail: Option<u64>,
-    /// Only the log of this one of the tasks' containers. Can't be combined with `follow`.
+    /// Restricts the response to this container of the tasks. Can't be combined with `follow`.
     pub container_id: Option<crate::ContainerId>,
-    /// Only lines that match this regular expression. `tail` then counts those.
+    /// Return only the lines that match this regular expression. `tail` then counts only matching
+    /// lines.
     pub grep: Option<String>,
     /// Also return the retained logs of these services' removed containers. Those logs are never
     /// followed.
@@ -192,7 +193,8 @@ pub struct LogLine {
     pub data: Vec<u8>,
     /// Attributes, for `--details`.
     pub attributes: Labels,
-    /// The service and slot of a removed container, whose task the managers may have forgotten.
+    /// The service and slot of a removed container. They are included because the managers may have
+    /// deleted its task.
     pub removed_from: Option<(crate::ServiceId, u64)>,
 }
 

@@ -16,7 +16,7 @@ pub struct ServicePlan {
     pub tasks: Vec<PlannedTask>,
     /// How many planned tasks are left out of `tasks`, because that list has a maximum length.
     pub unlisted: u64,
-    /// Tasks that go on running.
+    /// The number of tasks that keep running unchanged.
     pub kept: u64,
     /// The minimum number of serving tasks at any point during the change.
     pub serving_min: u64,
@@ -24,7 +24,7 @@ pub struct ServicePlan {
     pub waits_s: Option<u64>,
     /// When the next run is due, if the service is a scheduled job.
     pub next_run: Option<Timestamp>,
-    /// Why the service would not reach its spec.
+    /// The reason why the service would not converge to its spec, if any.
     pub obstacle: Option<String>,
     /// The leader stopped simulating before the end of the update.
     pub unfinished: bool,
@@ -65,7 +65,7 @@ pub struct PlannedTask {
     pub from: Option<String>,
     /// The node on which a task starts.
     pub to: Option<String>,
-    /// Why the task waits for a node.
+    /// The reasons why the task can't be placed on a node.
     pub refusals: Vec<Refusal>,
 }
 
@@ -115,18 +115,18 @@ pub struct NodeLoss {
     pub replica_groups: Vec<GroupLoss>,
 }
 
-/// What the absence of a node means for one replica group.
+/// The impact of losing a node on one replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupLoss {
     /// How many members remain, in words for the user.
     pub text: String,
     /// Why a reboot of the node would now exceed the group's disruption budget.
     pub obstacle: Option<String>,
-    /// Waiting does not remove the obstacle.
+    /// Whether the obstacle is permanent, so that waiting won't remove it.
     pub is_lasting: bool,
 }
 
-/// What is left of a volume's data in the other members of its replica group.
+/// The copies of a volume's data that would remain on the other members of its replica group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberLoss {
     /// How many members remain and what to do, in words for the user.
@@ -142,7 +142,7 @@ impl NodeLoss {
     }
 }
 
-/// What would be left of a volume without its primary node.
+/// The copies and backups of a volume that would remain if its primary node were lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostVolume {
     pub name: String,

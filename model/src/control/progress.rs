@@ -21,22 +21,22 @@ pub struct ServiceProgress {
     pub ready: u64,
     /// Tasks that have a container.
     pub started: u64,
-    /// How many of the wanted tasks are in each state. One that runs but is not ready counts as
+    /// The number of desired tasks in each state. A task that runs but is not ready counts as
     /// starting.
     pub states: BTreeMap<TaskState, u64>,
     /// Why the last update was rolled back, once that rollback has ended.
     pub rolled_back: Option<String>,
     pub last_failure: Option<TaskFailure>,
-    /// The stable version and the canary, while there is one.
+    /// The progress of the stable version and of the canary, while a canary exists.
     pub versions: Vec<VersionProgress>,
-    /// Warnings for the user about things that only the running tasks could reveal.
+    /// Warnings for the user about problems that can be detected only once the tasks run.
     #[serde(default, with = "Added::<9, 64>")]
     pub warnings: Vec<String>,
     /// The canary's health, while there is a canary.
     #[serde(default, with = "Added::<9, 860>")]
     pub canary_health: Option<CanaryHealth>,
-    /// The score of the requests so far, if it suggests that a release that is still being analysed
-    /// is faulty.
+    /// The request score so far. Set only while release analysis is still running, and only if the
+    /// score suggests that the release is faulty.
     #[serde(default, with = "Added::<10, 881>")]
     pub doubt: Option<Score>,
 }
@@ -56,15 +56,15 @@ pub enum CanaryHealth {
 /// One of the two versions that run during a canary.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VersionProgress {
-    /// Its number in the service's history.
+    /// The version's number in the service's history.
     pub number: u64,
     pub is_canary: bool,
     pub image: String,
-    /// Its share of the requests.
+    /// The percentage of requests that this version receives.
     pub percent: u8,
     pub desired: u64,
     pub ready: u64,
-    /// What the proxies have sent to its tasks.
+    /// The counts of requests that the proxies have sent to this version's tasks.
     pub traffic: TaskCounters,
 }
 
@@ -113,7 +113,7 @@ pub struct StackView {
     /// Set until the deployment's canary is promoted or aborted.
     #[serde(default, with = "Added::<9, 249>")]
     pub canary: Option<CanaryView>,
-    /// Set for a preview.
+    /// The expiry, if the stack is a preview (a stack that is removed automatically).
     #[serde(default, with = "Added::<9, 762>")]
     pub expiry: Option<crate::stack::Expiry>,
     /// The numbers of the versions that can't be restored, because one of their images is on no
@@ -128,9 +128,9 @@ pub struct StackView {
 /// The canary of a [`StackView`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryView {
-    /// Its share of the requests.
+    /// The percentage of requests that this version receives.
     pub percent: u8,
-    /// Whether it has become ready, and only waits for a decision.
+    /// Whether the canary is ready, and only waits to be promoted or aborted.
     pub is_ready: bool,
 }
 
@@ -146,11 +146,11 @@ pub struct VersionStatus {
 /// The version in a [`VersionStatus`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Running {
-    /// The deployment had nothing to change.
+    /// The deployment did not change the service.
     Unchanged,
     Previous,
     New,
-    /// An update, a rollback or a canary is unfinished.
+    /// The service runs two versions, because an update, a rollback or a canary is unfinished.
     Both,
     /// The service is a one-off job that the deployment has started.
     Job,
@@ -168,7 +168,8 @@ pub struct MemberView {
     pub status: String,
     /// The dependencies that the service is still waiting for.
     pub waits_for: Vec<String>,
-    /// The service's progress, if it was released, exists, and has not converged yet.
+    /// The service's progress, if the deployment has released the service, and it exists and has
+    /// not converged yet.
     pub progress: Option<ServiceProgress>,
     /// Which version the service runs. Set only if the deployment has failed, is rolling back, or
     /// has a canary.
@@ -182,7 +183,7 @@ pub struct MemberView {
     pub became_job: bool,
 }
 
-/// The answer to a deployment or a rollback, or to its plan.
+/// The response to a deployment or a rollback, or to a dry run (plan) of either.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Deployed {
     /// The number of the version.
@@ -190,7 +191,7 @@ pub struct Deployed {
     pub restores: Option<u64>,
     pub warnings: Vec<String>,
     pub changes: Vec<StackChange>,
-    /// Only for a plan.
+    /// The predicted effect on each service. Filled only for a dry run (plan).
     pub plans: Vec<ServicePlan>,
     /// The names of the services that the version leaves as they are.
     #[serde(default, with = "Added::<9, 303>")]
@@ -208,7 +209,8 @@ pub struct Deployed {
     /// One sentence for each group of services that share a node, with the reason.
     #[serde(default, with = "Added::<10, 13>")]
     pub together: Vec<String>,
-    /// If it is set, nothing was committed, and the other fields are empty.
+    /// Why the leader has not accepted the version. If this is set, nothing was committed, and the
+    /// other fields are empty.
     #[serde(default, with = "Added::<10, 365>")]
     pub halt: Option<crate::volume::earlier::Halt>,
     /// One sentence for each new volume that is restored from a backup.
@@ -220,7 +222,8 @@ pub struct Deployed {
     /// The stack's services that this version neither defines nor prunes.
     #[serde(default, with = "Added::<11, 165>")]
     pub orphans: Vec<String>,
-    /// The services that a rollback would change or prune if they had no data.
+    /// The services that the rollback leaves unchanged because they have data. It would otherwise
+    /// have changed or pruned them.
     #[serde(default, with = "Added::<11, 166>")]
     pub spared: Vec<SparedService>,
 }
@@ -229,7 +232,7 @@ pub struct Deployed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SparedService {
     pub name: String,
-    /// Why, as a clause, such as `it is a database`.
+    /// The reason as a clause, such as `it is a database`.
     pub reason: String,
 }
 
@@ -256,7 +259,7 @@ pub struct StackSummary {
     pub current: StackVersion,
     /// Set until the deployment's canary is promoted or aborted.
     pub canary: Option<CanaryView>,
-    /// Set for a preview.
+    /// The expiry, if the stack is a preview (a stack that is removed automatically).
     pub expiry: Option<crate::stack::Expiry>,
 }
 
@@ -271,7 +274,7 @@ pub struct NeededBind {
     pub nodes: Vec<(NodeId, String)>,
 }
 
-/// A write to a network, secret or config, by its name.
+/// A write to a network, secret or config, which is identified by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StackChange {
     NewNetwork(String),
@@ -280,7 +283,7 @@ pub enum StackChange {
     NewLabels(SecretKind, String),
 }
 
-/// `2 out of 3 tasks  [2 running, 1 starting]`
+/// Formats the progress like `2 out of 3 tasks  [2 running, 1 starting]`.
 impl fmt::Display for ServiceProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let states = self.states.iter().rev().map(|(state, count)| format!("{count} {state}"));

@@ -44,7 +44,7 @@ pub trait Redact {
     fn redacted(self) -> Self;
 }
 
-/// What a reader gets in place of a text that may hold a password.
+/// Returns the placeholder that a read-only user sees instead of text that may contain a password.
 pub fn hidden(text: &str) -> String {
     if text.is_empty() { String::new() } else { HIDDEN.to_owned() }
 }
@@ -402,7 +402,8 @@ impl Redact for Mount {
 
 impl Redact for Task {
     fn redacted(self) -> Self {
-        // Apart from its spec and its status, a task has only ids, names, addresses and numbers.
+        // Only the spec and the status need redacting. A task's other fields are ids, names,
+        // addresses and numbers.
         Self { spec: self.spec.redacted(), status: self.status.redacted(), ..self }
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a node's data when another machine takes its place.
+//! The plan for a node's data when another machine replaces the node.
 
 use crate::{NodeId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -37,9 +37,9 @@ pub struct HeldVolume {
 pub enum Rescue {
     /// The data is moved off the node that is replaced, so nothing is lost.
     Move,
-    /// From the standby copy on another node.
+    /// The data comes from the standby copy on another node.
     Failover { node_id: NodeId, node: String, as_of: Timestamp },
-    /// From the last backup.
+    /// The data is restored from the last backup.
     Restore { at: Timestamp },
     /// The volume is set to `apart` (independent) and has no standby copy, so it is left empty when
     /// its task's other volumes fail over.

@@ -40,7 +40,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 pub use steering::Steering;
 
-/// A request to the managers. Callers and handlers both take the response's type from here.
+/// A request to the managers. This trait defines the response type for both callers and handlers.
 pub trait Request: Into<ControlRequest> {
     type Response: Response;
 }
@@ -48,13 +48,13 @@ pub trait Request: Into<ControlRequest> {
 /// Generates a struct and a [`ControlRequest`] variant from each row `Name fields -> response;`.
 macro_rules! requests {
     ($($(#[$attr:meta])* $name:ident $(($id:ty))? $({ $($fields:tt)* })? -> $response:ty;)*) => {
-        /// Any request, as it is sent.
+        /// Any control request, in the form in which it is sent.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum ControlRequest {
             $($name($name),)*
         }
 
-        /// The position of a request among the rows.
+        /// The position of a request in the list given to `requests!`.
         #[derive(PartialEq, PartialOrd)]
         enum Row {
             $($name,)*
@@ -105,7 +105,7 @@ macro_rules! request_struct {
 requests! {
     /// Returns the cluster object. It contains keys and secrets, so only managers may request it.
     GetCluster -> Cluster;
-    /// Change settings, rotate tokens.
+    /// Changes the cluster's settings, and optionally rotates its join tokens.
     UpdateCluster {
         /// The version of the object that this update is based on.
         version: Version,
@@ -119,7 +119,7 @@ requests! {
         /// How many times the rotated tokens may be used.
         token_uses: Option<u64>,
         rotate_unlock_key: bool,
-        /// The user's own CA, to rotate to.
+        /// A CA supplied by the user, which the cluster should rotate to.
         signing_ca: Option<crate::cluster::RootCa>,
         /// Confirms that the user has received this unlock key.
         received_unlock_key: Option<crate::cluster::UnlockKey>,
@@ -127,7 +127,7 @@ requests! {
     /// Lists all nodes, and indicates which is the leader.
     ListNodes -> Vec<NodeView>;
     GetNode(NodeId) -> NodeView;
-    /// Labels, availability, role.
+    /// Updates a node's labels, availability and role.
     UpdateNode {
         id: NodeId,
         /// The version of the object that this update is based on.
@@ -146,8 +146,8 @@ requests! {
         /// The caller chooses the id, so that a repeated request creates only one service.
         id: ServiceId,
         spec: Box<ServiceSpec>,
-        /// Refuse a second writer of a volume even in the cases where Docker's clients only get a
-        /// warning.
+        /// Whether to refuse a second writer of a volume even in the cases where Docker's clients
+        /// only get a warning.
         #[serde(default, with = "Added::<10, 240>")]
         is_strict: bool,
     } -> ServiceId;
@@ -170,11 +170,11 @@ requests! {
     } -> ();
     /// Remove a service and its tasks.
     RemoveService(ServiceId) -> ();
-    /// Tasks, of one service or of one node or all.
+    /// Lists all tasks, or only those of one service or one node.
     ListTasks {
-        /// Only of this service.
+        /// If set, lists only the tasks of this service.
         service_id: Option<ServiceId>,
-        /// Only on this node.
+        /// If set, lists only the tasks on this node.
         node_id: Option<NodeId>,
         /// Whether [one-off tasks](crate::task::one_off) are listed too.
         #[serde(default, with = "Added::<9, 322>")]
@@ -203,12 +203,12 @@ requests! {
         /// The operator confirms that the primary node is switched off, which is required while it
         /// is unreachable.
         holder_is_off: bool,
-        /// The operator accepts that the volumes of a task may not be crash-consistent with each
-        /// other afterwards, and that a disk has newer data.
+        /// The operator accepts two risks: the volumes of a task may not be crash-consistent with
+        /// each other afterwards, and a disk has newer data than the data that will be used.
         #[serde(default, with = "Added::<9, 3>")]
         force: bool,
     } -> ();
-    /// All networks across hosts.
+    /// Lists all multi-host networks.
     ListNetworks -> Vec<NetworkView>;
     GetNetwork(NetworkId) -> NetworkView;
     CreateNetwork {
@@ -227,16 +227,17 @@ requests! {
     } -> Attachment;
     /// The container of the calling node has left all of its networks: its interfaces are gone.
     DetachContainer(ContainerId) -> ();
-    /// Every node's report on the mesh: answered from the leader's memory.
+    /// Returns every node's report on the WireGuard mesh. The leader answers from memory.
     NetworkCheck -> Vec<NodeNetworkView>;
-    /// Every node makes a new WireGuard key now, or one node does.
+    /// Makes every node, or one node, generate a new WireGuard key now.
     RotateNetworkKeys {
         /// If set, only this node makes a new key.
         node_id: Option<NodeId>,
     } -> ();
-    /// Secrets and configs, without older revisions, and never with the data of a secret.
+    /// Lists secrets and configs, without their older revisions. The data of secrets is never
+    /// included.
     ListSecrets {
-        /// Only this one.
+        /// If set, lists only the secret or config with this id.
         id: Option<SecretId>,
         /// Whether the answer includes the data of configs.
         config_data: bool,
@@ -282,8 +283,8 @@ requests! {
         id: ServiceId,
         steering: Steering,
     } -> ();
-    /// The service with this id, name, or unique beginning of an id. The other `Find…` requests
-    /// work the same way.
+    /// Finds a service by id, name, or unique id prefix. The other `Find…` requests work the same
+    /// way.
     FindService(String) -> ServiceView;
     FindNode(String) -> NodeView;
     FindNetwork(String) -> NetworkView;
@@ -317,8 +318,8 @@ requests! {
         name: String,
         /// The caller chooses the id, so that a repeated request creates only one version.
         id: DeploymentId,
-        /// The stack's deployment when the caller began. If the stack has another deployment by
-        /// now, this request is refused.
+        /// The stack's current deployment at the time the caller began. If another deployment has
+        /// replaced it since, this request is refused.
         follows: Option<DeploymentId>,
         /// How many items were staged before `items`.
         staged: u32,
@@ -345,8 +346,8 @@ requests! {
         /// The backup listings that the leader asked for in earlier responses to this request.
         #[serde(default, with = "Added::<10, 364>")]
         lists: crate::volume::earlier::EarlierLists,
-        /// The paths that are uploaded bind mounts although the file does not say so. What tasks
-        /// have written to them is not replaced.
+        /// The paths that are treated as uploaded bind mounts although the stack file does not
+        /// declare them as such. Data that tasks have written to them is not replaced.
         #[serde(default, with = "Added::<10, 200>")]
         guessed_paths: Vec<String>,
         /// The services that a rollback neither changes nor prunes.
@@ -380,8 +381,8 @@ requests! {
         #[serde(default, with = "Added::<10, 965>")]
         lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
-    /// Stops the deployment of the stack with this name, and forgets its versions. Its objects
-    /// stay.
+    /// Stops the deployment of the stack with this name, and deletes its version history. The
+    /// stack's objects are not removed.
     RemoveStack(String) -> ();
     /// The certificates of routes, without their keys.
     ListCertificates -> Vec<Certificate>;
@@ -426,7 +427,7 @@ requests! {
         volume_id: VolumeId,
         id: OperationId,
         name: String,
-        /// `None`: the leader chooses.
+        /// The node to use. If `None`, the leader chooses one.
         node_id: Option<NodeId>,
         repository: Repository,
         choice: BackupChoice,
@@ -451,12 +452,12 @@ requests! {
     /// Predicts the effect of draining these nodes on each service that it touches.
     PlanDrain {
         nodes: Vec<NodeId>,
-        /// Whether their volumes are moved away first.
+        /// Whether the nodes' volumes are moved to other nodes first.
         move_volumes: bool,
     } -> Vec<ServicePlan>;
     /// Predicts the impact of losing this node.
     PlanNodeLoss(NodeId) -> NodeLoss;
-    /// The receivers of alerts, without their keys, and with only the server of each URL.
+    /// Lists the alert receivers. Their keys are omitted, and each URL is reduced to its server.
     ListReceivers -> Vec<Receiver>;
     AddReceiver {
         /// The caller chooses the id, so that a repeated request adds only one receiver.
@@ -492,7 +493,7 @@ requests! {
         /// Backups after this time are ignored. A time in whole seconds includes all of that
         /// second.
         until: Option<Timestamp>,
-        /// `None`: the leader chooses.
+        /// The node to use. If `None`, the leader chooses one.
         node_id: Option<NodeId>,
         /// The operator confirms that the primary nodes are switched off, which is required while
         /// they are unreachable.
@@ -520,7 +521,8 @@ requests! {
         name: String,
         /// The caller chooses the id, so that a repeated request starts one operation.
         id: OperationId,
-        /// `None`: the one node that has retained this data, or else the primary node.
+        /// The node that has the data. `None` selects the only node that has retained this data, or
+        /// else the primary node.
         node_id: Option<NodeId>,
         data: crate::storage::found::LocalData,
         /// As in [`ReplaceVolumeData`].
@@ -569,7 +571,8 @@ requests! {
     PlanLabelRoutes {
         settings: Box<crate::route::traefik::TraefikSettings>,
     } -> Vec<crate::route::traefik::LabelRoute>;
-    /// Whether a change may be made, and what the user should know about it. Nothing is written.
+    /// Checks whether a change is allowed, and returns warnings about it for the user. Nothing is
+    /// written.
     ReviewChange {
         change: PlannedChange,
         /// The user accepts the risks for which the change would otherwise be refused.
@@ -585,7 +588,7 @@ requests! {
         service_id: ServiceId,
         /// The replica whose volumes and placeholders the task gets. `None` means the first.
         slot: Option<u64>,
-        /// `None`: the leader chooses.
+        /// The node to use. If `None`, the leader chooses one.
         node_id: Option<NodeId>,
         spec: Box<crate::task::one_off::OneOffSpec>,
     } -> ();
@@ -598,7 +601,8 @@ requests! {
     /// The ingress nodes, and which of them are in service.
     GetEntrance -> IngressNodesView;
     ChangeEntrance(Box<IngressNodesChange>) -> ();
-    /// Takes an ingress node out of service. The caller repeats this until the node may leave.
+    /// Takes an ingress node out of service. The caller repeats the request until the response says
+    /// that the node may leave.
     LeaveEntrance {
         node_id: NodeId,
         /// How long the node stays out of service once it may leave, unless its daemon restarts.
@@ -607,9 +611,10 @@ requests! {
     /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to
     /// stop.
     LeaveForShutdown -> LeaveProgress;
-    /// The names of the routes, with their DNS records.
+    /// Returns the routes' host names with their DNS records.
     GetDnsRecords -> crate::ingress::dns_name::RecordsView;
-    /// Has the leader replace the addresses or the alias of a name with the cluster's records.
+    /// Tells the leader to replace a host name's existing address or alias records with the
+    /// cluster's records.
     AdoptDnsName(crate::route::Host) -> ();
     /// Lists the data on this node, and what happens to it if another machine replaces the node.
     PlanReplacement(NodeId) -> Replacement;
@@ -629,10 +634,11 @@ requests! {
         grants: Vec<Grant>,
         /// `None` means the default lifetime for a token, and no expiry for other kinds.
         lifetime: Option<std::time::Duration>,
-        /// The invitation of a person, or the token.
+        /// The identity's first credential: an invitation for a person, or the token for a token
+        /// identity.
         credential: Option<NewCredential>,
     } -> IdentityView;
-    /// Gives the person with this name a new invitation, in place of an earlier one.
+    /// Issues a new invitation to the person with this name, replacing any earlier invitation.
     InviteAgain {
         name: String,
         invitation: NewCredential,
@@ -655,7 +661,7 @@ requests! {
         /// See [`crate::access::Credential::device`].
         device: String,
     } -> IdentityView;
-    /// Stores the code of a link with which the caller logs a browser in.
+    /// Stores the digest of a login link's code, with which the caller can log in from a browser.
     CreateBrowserLink(CredentialDigest) -> ();
     /// Exchanges a link's code for a session, which expires no later than the credential that
     /// created the link. A manager sends this as root, for a client that has not logged in yet.
@@ -696,9 +702,10 @@ requests! {
         allow: Vec<crate::access::allowance::Allowed>,
         disallow: Vec<crate::access::allowance::Allowed>,
     } -> Vec<String>;
-    /// The providers of OpenID Connect, by name, without the secrets of their clients.
+    /// Lists the OpenID Connect providers, sorted by name and without their client secrets.
     ListProviders -> Vec<crate::access::oidc::Provider>;
-    /// [`ListProviders`] with the secrets. They are for a manager's daemon, which never shows them.
+    /// Like [`ListProviders`], but includes the client secrets. They are meant for a manager's
+    /// daemon, which never shows them to users.
     GetLoginProviders -> Vec<crate::access::oidc::Provider>;
     AddProvider {
         /// The caller chooses the id, so that a repeated request adds only one provider.
@@ -708,7 +715,7 @@ requests! {
         /// keep its users.
         replace: bool,
     } -> ();
-    /// Removes a provider, and returns what the admin should know about that.
+    /// Removes a provider, and returns notes about the removal for the admin.
     RemoveProvider {
         name: String,
         /// Also remove the provider's users. Without this, the provider must have no users.
@@ -724,17 +731,19 @@ requests! {
     } -> crate::access::oidc::ProviderLogin;
     /// Succeeds if the caller may build images for the stack of this name. Nothing is written.
     MayBuild(String) -> ();
-    /// The stacks that expire.
+    /// Lists the previews, which are stacks that expire.
     ListPreviews -> Vec<PreviewView>;
-    /// The locked stacks among those in which the caller is a deployer.
+    /// Lists the stacks in which the caller is a deployer, but which only admins can change (locked
+    /// stacks).
     ListLockedStacks -> Vec<LockedStack>;
     /// The stacks that were deployed through the leader, by name.
     ListStacks -> Vec<StackSummary>;
-    /// What the next version of the stack with this name builds on.
+    /// Returns the information that a client needs about the stack with this name before it
+    /// converts the stack's files into a new version.
     GetStackBasis(String) -> crate::stack::StackBasis;
     /// The variables of the stack with this name.
     GetVariables(String) -> crate::stack::variables::VariablesView;
-    /// Returns what the user should know about the edit.
+    /// Edits a stack's variables, and returns notes about the edit for the user.
     EditVariables(crate::stack::variables::VariableEdit) -> Vec<String>;
     /// Returns the names of the stack's secrets whose data does not match these fingerprints.
     CompareSecrets {
@@ -767,8 +776,9 @@ requests! {
         /// The backup listings that the leader asked for in earlier responses to this request.
         lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
-    /// Like [`RemoveStack`], unless the stack's services depend on each other. The leader then
-    /// first removes them in reverse order, and the stack's unused networks, secrets and configs.
+    /// Like [`RemoveStack`], unless the stack's services depend on each other. In that case the
+    /// leader first removes the services in reverse dependency order, and also removes the stack's
+    /// unused networks, secrets and configs.
     TearDownStack(String) -> ();
     /// Records that a completed deployment broke a route. Rollbacks then skip that deployment.
     FailDeployment {
@@ -780,7 +790,7 @@ requests! {
 }
 
 impl UpdateCluster {
-    /// A request that changes nothing.
+    /// Creates an update request that leaves `cluster` unchanged.
     pub fn of(cluster: &Cluster) -> Self {
         Self {
             version: cluster.meta.version,

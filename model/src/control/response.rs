@@ -199,7 +199,7 @@ macro_rules! response {
     };
 }
 
-/// The roots' private keys stay in the store: no caller needs them.
+/// Strips the private keys of the root CAs from the response, because no caller needs them.
 impl Response for Cluster {
     fn into_frames(mut self) -> Vec<ControlResponse> {
         self.root_ca.key_der.0.clear();
@@ -296,11 +296,12 @@ fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Ve
 
 fn first(frames: Vec<ControlResponse>) -> Result<ControlResponse, RpcError> {
     frames.into_iter().next().ok_or_else(|| {
-        RpcError::new(ErrorCode::Unavailable, "the managers ended the call without an answer")
+        RpcError::new(ErrorCode::Unavailable, "the managers ended the call without a response")
     })
 }
 
-/// The frame itself is left out of the message: it may hold secrets.
+/// Returns the error for an unexpected response frame. The message omits the frame, because it may
+/// contain secrets.
 fn mismatch(expected: &str) -> RpcError {
     let message = format!(
         "the managers' response is not `{expected}`: check that all nodes run compatible versions"

@@ -17,7 +17,7 @@ pub enum PlannedChange {
     /// The node is drained, leaves the cluster, and is uninstalled.
     RemoveMachine {
         id: NodeId,
-        /// Its data is deleted too.
+        /// Whether the machine's data is deleted too.
         purge: bool,
     },
     /// The cluster reads Traefik's labels with these settings.
@@ -40,7 +40,7 @@ pub enum PlannedChange {
 pub struct Review {
     /// Why the change must not be made without `force`, with the alternatives.
     pub refusal: Option<String>,
-    /// What the user should know if the change is made.
+    /// Warnings for the user about the consequences of the change.
     pub warnings: Vec<String>,
     /// Why a drain could not finish without exceeding the disruption budget of a replica group.
     /// `force` does not clear this; only the timeout 0 overrides it.
@@ -56,12 +56,12 @@ pub struct Review {
 pub struct GroupWait {
     /// The task's name, such as `db.2`.
     pub task: String,
-    /// The member that it waits for, and how to override that.
+    /// Describes the member that the task waits for, and how to override the wait.
     pub reason: String,
 }
 
 impl Review {
-    /// Allows the change.
+    /// Creates a review that allows the change, with these warnings.
     pub const fn warn(warnings: Vec<String>) -> Self {
         Self { refusal: None, warnings, group_refusal: None, group_waits: Vec::new() }
     }

@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkView {
     pub network: Network,
-    /// Blocks by node.
+    /// The address blocks that each node has leased.
     pub leases: Vec<AddressLease>,
-    /// Services with their virtual IPs in it.
+    /// The services in the network, with their virtual IPs.
     pub services: Vec<(ServiceId, String, Option<ServiceVip>)>,
-    /// Tasks and containers in it.
+    /// The tasks and containers in the network.
     pub endpoints: Vec<NetEndpoint>,
 }
 
@@ -31,9 +31,10 @@ pub struct NodeNetworkView {
     pub mesh: Option<MeshAddress>,
     /// The WireGuard settings that the node reported.
     pub wireguard: Option<WireGuardDescription>,
-    /// The version that it has applied last; `None`: it has no feed.
+    /// The version of the network state that the node applied last. `None` if the node has no
+    /// stream of network updates open.
     pub applied: Option<Version>,
-    /// The version that it should have applied.
+    /// The version of the network state that the node should have applied.
     pub wanted: Version,
 }
 
@@ -42,7 +43,7 @@ pub struct NodeNetworkView {
 pub struct NodeView {
     pub node: Node,
     pub leader: bool,
-    /// Whether the leader hears from the node in Raft.
+    /// Whether the leader is receiving Raft messages from the node.
     pub reachable: bool,
     /// The cluster's feature level, to compare with the node's.
     pub cluster_level: u32,
@@ -111,7 +112,7 @@ pub struct RouteView {
     pub ready_tasks: u64,
     /// The tasks that get the route's requests. Lists of routes leave them out.
     pub backends: Vec<RouteBackend>,
-    /// The sum over the proxies, since each of them started.
+    /// The request counters summed over all proxies. Each proxy counts from its own start.
     pub counters: TaskCounters,
     /// The recent request rate, per second.
     pub per_second: u64,
@@ -121,22 +122,22 @@ pub struct RouteView {
     pub state: RouteState,
 }
 
-/// What a client of a route experiences.
+/// The state of a route, as its clients experience it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RouteState {
-    /// The leader's version is too old to tell.
+    /// The leader runs an older version that does not report route states.
     #[default]
     Unknown,
     Serving,
-    /// It serves, but has a problem that some clients may notice.
+    /// The route serves requests, but has a problem that some clients may notice.
     Impaired,
-    /// Browsers refuse it, because its certificate is missing or has expired.
+    /// Browsers refuse to connect, because the route's certificate is missing or has expired.
     NoCertificate,
     /// Most requests fail.
     Failing,
     /// No proxy or no task answers.
     Down,
-    /// Its service is scaled to zero.
+    /// The route's service is scaled to zero.
     Stopped,
     /// A router defined by Traefik labels blocks all requests to the service.
     Closed,

@@ -48,8 +48,8 @@ pub enum WatchStart {
 pub enum WatchEvent {
     /// The receiver must discard all objects. Events for all existing objects follow.
     Reset,
-    /// A service without its history. It is also sent when one of its tasks changes, because its
-    /// counts may have.
+    /// A service without its history. This event is also sent when one of the service's tasks
+    /// changes, because the task counts may have changed.
     Service(Box<ServiceView>),
     /// A task, and the networks that it has addresses in.
     Task(Box<Task>, BTreeMap<NetworkId, Network>),

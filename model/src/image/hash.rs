@@ -1,7 +1,7 @@
 //! Computing digests.
 //!
-//! Hashing, which must be fast because whole images are hashed. On a CPU without SHA-256
-//! instructions, ring's assembly is much faster than the portable code of the `sha2` crate.
+//! Hashing must be fast, because whole images are hashed. On a CPU without SHA-256 instructions,
+//! ring's assembly is much faster than the portable code of the `sha2` crate.
 
 use crate::image::digest::{Algorithm, Digest};
 use ring::digest::{Context, SHA256, SHA512};
@@ -22,7 +22,7 @@ pub struct Hasher {
 }
 
 impl Hasher {
-    /// Starts with no bytes.
+    /// Creates a hasher with no input yet.
     pub fn new(algorithm: Algorithm) -> Self {
         let context = Context::new(match algorithm {
             Algorithm::Sha256 => &SHA256,

@@ -42,7 +42,7 @@ pub enum ReferenceError {
         /// The repository as written.
         path: String,
     },
-    /// A full image id where a name is needed.
+    /// The text is a full image id, but a name is required.
     #[error("invalid repository name ({text}), cannot specify 64-byte hexadecimal strings")]
     Identifier {
         /// The id as written.
@@ -51,7 +51,7 @@ pub enum ReferenceError {
     /// The repository is longer than [`PATH_CHARS_MAX`].
     #[error("repository name must not be more than {PATH_CHARS_MAX} characters")]
     TooLong,
-    /// The part behind `@` is not a digest.
+    /// The part after `@` is not a digest.
     #[error(transparent)]
     Digest(#[from] DigestError),
 }
@@ -107,7 +107,7 @@ impl Reference {
         })
     }
 
-    /// `docker.io`, `localhost:5000`.
+    /// The registry, such as `docker.io` or `localhost:5000`.
     pub fn registry(&self) -> &str {
         &self.registry
     }
@@ -122,7 +122,7 @@ impl Reference {
         self.tag.as_deref()
     }
 
-    /// The digest behind `@`.
+    /// The digest after `@`.
     pub fn digest(&self) -> Option<&Digest> {
         self.digest.as_ref()
     }
@@ -139,7 +139,8 @@ impl Reference {
         }
         match self.path.strip_prefix(OFFICIAL_PREFIX) {
             Some(official) if !official.contains('/') => official.to_owned(),
-            // `a.b/c` alone would be read as a repository of the registry `a.b`.
+            // Keep the registry prefix, because `a.b/c` alone would be read as a repository of the
+            // registry `a.b`.
             _ if split_registry(&self.path).0 != DEFAULT_REGISTRY => self.repository(),
             _ => self.path.clone(),
         }
@@ -208,7 +209,8 @@ pub fn registry_of_server(server: &str) -> Option<&str> {
     bare.split('/').next().filter(|host| !hub.contains(host))
 }
 
-/// The registry and the rest; fills in `docker.io` and `library/`.
+/// Splits a name into its registry and its path, filling in the defaults `docker.io` and
+/// `library/`.
 fn split_registry(text: &str) -> (&str, String) {
     let (registry, remainder) = match text.split_once('/') {
         Some((first, rest))

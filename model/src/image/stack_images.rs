@@ -48,10 +48,10 @@ impl BuildScope {
 pub struct StackImage {
     pub stack: String,
     pub id: Digest,
-    /// Every digest that a service could be pinned to.
+    /// Every digest of the image that a service could be pinned to.
     pub digests: Vec<Digest>,
     pub tags: Vec<Reference>,
-    /// When it last got a tag, by the node's clock.
+    /// When the image was last tagged, by the node's clock.
     pub tagged: Option<Timestamp>,
 }
 
@@ -68,7 +68,7 @@ pub struct StackHoldings {
 /// An image that a service has used, regardless of who built it or what it is named.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseImage {
-    /// The name of the first service that has had the image.
+    /// The name of the first service that used the image.
     pub service: String,
     /// See [`crate::messages::images::HeldImage::borrowed`].
     pub is_borrowed: bool,
@@ -79,7 +79,7 @@ pub struct ReleaseImage {
 /// The part of [`StackHoldings`] that the cluster does not currently need.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackLeftovers {
-    /// By [`StackImage::id`].
+    /// The unneeded images, identified by [`StackImage::id`].
     pub images: BTreeSet<Digest>,
     pub caches: BTreeSet<String>,
     /// The ids of the releases that may be deleted when disk space is low, in order of deletion.
@@ -87,10 +87,11 @@ pub struct StackLeftovers {
     pub expendable: Vec<Digest>,
 }
 
-/// A text is not a pattern for images.
+/// The error for a string that is not a valid image pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid image `{0:.200}`: name a repository without a tag, such as `postgres`, or the start of several, such as `registry.example.com/team/*`"
+    "invalid image `{0:.200}`: specify a repository without a tag, such as `postgres`, or a \
+     prefix, such as `registry.example.com/team/*`"
 )]
 pub struct PatternError(String);
 

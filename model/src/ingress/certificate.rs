@@ -42,8 +42,8 @@ pub struct Certificate {
     pub name: String,
     /// Where the next certificate comes from.
     pub source: CertificateSource,
-    /// The certificate that is being served. It is kept until it has a successor, whatever else
-    /// fails.
+    /// The certificate that is being served. It is kept until a replacement is issued, regardless
+    /// of any failures.
     pub issued: Option<Issued>,
     /// The order that is under way. A new leader continues it.
     pub order: Option<Order>,
@@ -78,11 +78,11 @@ pub struct Certificate {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Temporary {
     pub der: Vec<u8>,
-    /// PKCS#8 DER of its key.
+    /// The private key, as PKCS#8 DER.
     pub key_der: Redacted<Vec<u8>>,
 }
 
-/// A certificate that has a successor.
+/// A certificate that has been replaced by a newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Superseded {
     pub der: Vec<u8>,
@@ -114,7 +114,7 @@ pub enum CertificateState {
     /// The last attempt failed. An earlier certificate may still be served.
     Failing,
     Expired,
-    /// No route needs it.
+    /// No route uses the certificate.
     Unused,
 }
 
@@ -136,7 +136,8 @@ pub enum CertificateSource {
 pub struct Issued {
     /// DER of each certificate, the host's first.
     pub chain_der: Vec<Vec<u8>>,
-    /// DER of the key. A secret's may be PKCS#1 or SEC1; all others are PKCS#8.
+    /// The private key, as DER. A key from a secret may be in PKCS#1 or SEC1 format. All other keys
+    /// are PKCS#8.
     pub key_der: Redacted<Vec<u8>>,
     pub source: CertificateSource,
     /// The common name of the issuer.
@@ -145,7 +146,7 @@ pub struct Issued {
     pub serial: String,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
-    /// When this certificate's successor is due. A certificate from a secret can be renewed only by
+    /// When this certificate is due for renewal. A certificate from a secret can be renewed only by
     /// its owner.
     pub renew_at: Timestamp,
 }
@@ -168,7 +169,7 @@ pub enum Challenge {
     Dns { value: String },
 }
 
-/// Why a host has no certificate, or no new one.
+/// The reason why a host's certificate can't be issued or renewed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     /// The cause and the suggested fix, for display. It quotes CAs and hooks, so it is hidden from
@@ -178,8 +179,8 @@ pub struct Trouble {
     /// recorded.
     pub since: Timestamp,
     pub last_at: Timestamp,
-    /// No leader contacts the CA before this time. `None` while the leader keeps running its own
-    /// checks.
+    /// No leader contacts the CA before this time. `None` while the leader is only repeating its
+    /// own preliminary checks.
     pub retry_at: Option<Timestamp>,
 }
 
@@ -256,11 +257,11 @@ pub enum DnsProvider {
 pub struct ApiAccess {
     /// The name of the secret that holds the token.
     pub secret: String,
-    /// The base of the API's paths. `None` stands for the provider's own.
+    /// The base URL of the API. `None` selects the provider's default URL.
     pub url: Option<String>,
 }
 
-/// The hash of a TSIG key.
+/// The hash algorithm of a TSIG key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TsigAlgorithm {
     Sha256,
@@ -273,14 +274,14 @@ pub enum TsigAlgorithm {
 pub struct Account {
     pub directory: String,
     pub url: String,
-    /// PKCS#8 DER of its key.
+    /// The private key, as PKCS#8 DER.
     pub key_der: Redacted<Vec<u8>>,
     /// The contact address that is registered with the CA.
     pub email: Option<String>,
 }
 
 impl Certificate {
-    /// What ingress nodes serve for the name.
+    /// The certificate that ingress nodes serve for the host name.
     pub fn served(&self) -> Option<&Issued> {
         self.issued.as_ref().filter(|_| self.unused_since.is_none())
     }
@@ -298,7 +299,7 @@ impl Certificate {
         }
     }
 
-    /// A copy for users.
+    /// Returns a copy without private keys, which can be shown to users.
     pub fn without_keys(&self) -> Self {
         let mut copy = self.clone();
         copy.issued.iter_mut().for_each(|issued| issued.key_der.0.clear());
@@ -307,7 +308,7 @@ impl Certificate {
         copy
     }
 
-    /// Its state, as lists show it.
+    /// The certificate's state, as shown in lists.
     pub fn state(&self, now: Timestamp) -> CertificateState {
         match &self.issued {
             _ if self.unused_since.is_some() => CertificateState::Unused,
@@ -339,7 +340,8 @@ impl Certificate {
         self.exposed.iter().find(|leaf| Some(*leaf) != served)
     }
 
-    /// What is wrong or still awaited, as a sentence. `None` if all is well.
+    /// Returns a sentence that describes the certificate's current problem or pending step. `None`
+    /// if there is neither.
     pub fn problem(&self, now: Timestamp) -> Option<String> {
         self.problem_and_quote(now).map(|(words, quote)| with_quote(&words, quote.reveal()))
     }
@@ -369,16 +371,17 @@ impl Certificate {
             (None, CertificateSource::Secret(secret)) => {
                 (format!("{state}: update the secret `{secret}`"), Quote::default())
             }
-            (None, CertificateSource::Wildcard(wildcard)) => {
-                (format!("{state}: it waits for that of `{wildcard}`"), Quote::default())
-            }
+            (None, CertificateSource::Wildcard(wildcard)) => (
+                format!("{state}: it is waiting for the certificate of `{wildcard}`"),
+                Quote::default(),
+            ),
             (None, _) => (format!("{state}: it is being ordered"), Quote::default()),
         })
     }
 }
 
 impl Issuers {
-    /// A copy for users.
+    /// Returns a copy without private keys, which can be shown to users.
     pub fn without_keys(&self) -> Self {
         let mut copy = self.clone();
         copy.account.iter_mut().for_each(|account| account.key_der.0.clear());
@@ -423,17 +426,18 @@ impl DnsProvider {
 }
 
 impl CertificateSource {
-    /// Whether its certificates come from an ACME CA, directly or as copies.
+    /// Whether certificates from this source come from an ACME CA, either directly or as copies of
+    /// a wildcard certificate.
     pub fn is_ordered(&self) -> bool {
         matches!(self, Self::Acme(_) | Self::Wildcard(_))
     }
 }
 
 impl TsigAlgorithm {
-    /// All of them.
+    /// All TSIG algorithms.
     pub const ALL: [Self; 3] = [Self::Sha256, Self::Sha384, Self::Sha512];
 
-    /// Its name in DNS messages and in servers' configurations.
+    /// The algorithm's name in DNS messages and in server configuration files.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Sha256 => "hmac-sha256",

@@ -78,7 +78,7 @@ pub struct RecordChange {
 pub struct DnsName {
     pub id: DnsNameId,
     pub meta: Meta,
-    /// As routes have it: `shop.example.com` or `*.example.com`.
+    /// The host name as written in routes: `shop.example.com` or `*.example.com`.
     pub name: String,
     /// The addresses whose records at this name the cluster owns, whether or not those records
     /// exist now. Other records are never touched.
@@ -93,7 +93,7 @@ pub struct DnsName {
     /// For each record that was removed or given another TTL, the time until which resolvers may
     /// still cache the old record.
     pub cached_until: BTreeMap<IpAddr, Timestamp>,
-    /// When a name that did not resolve got its records.
+    /// When the name's records were created, if the name did not resolve before.
     pub appeared_at: Timestamp,
     pub obstacle: Option<Obstacle>,
     /// The user has asked to replace the conflicting records, and that is not done yet.
@@ -107,19 +107,20 @@ pub struct DnsName {
 /// The records that each name should have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Target {
-    /// If this is empty, the records stay as they are.
+    /// The addresses to publish. If this is empty, the existing records are left unchanged.
     pub addresses: BTreeSet<IpAddr>,
     /// No node with an IPv4 address is in service, so the `A` records stay as they are.
     pub keeps_ipv4: bool,
     pub ttl: Duration,
 }
 
-/// What prevents the cluster from being the sole owner of a name's records.
+/// The reason why the cluster can't be the sole owner of a name's records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// None of the provider's zones holds the name.
     NoZone,
-    /// The first of the name's addresses that are not claimed.
+    /// The name has address records that the cluster does not own. Lists the first few of those
+    /// addresses.
     Addresses(Vec<IpAddr>),
     /// The name is an alias (`CNAME`) for the given name.
     Alias(String),
@@ -148,7 +149,7 @@ pub enum NameState {
     /// The leader is about to read or change the name's records.
     Pending,
     Published,
-    /// It has no records, because there is no address to publish.
+    /// The name has no records, because there is no address to publish.
     Waiting,
     /// The name has records that the cluster does not own, or a wildcard record serves it.
     Taken,

@@ -9,10 +9,10 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record {
     pub data: RecordData,
-    /// How long resolvers keep it, in whole seconds.
+    /// The TTL: how long resolvers cache the record, in whole seconds.
     pub ttl: Duration,
-    /// Cloudflare answers with its own addresses, and passes the requests on. Other providers
-    /// ignore this.
+    /// Whether Cloudflare proxies the name: it answers with its own addresses, and forwards the
+    /// requests. Other providers ignore this.
     pub is_proxied: bool,
 }
 
@@ -35,7 +35,7 @@ impl Record {
 }
 
 impl RecordData {
-    /// The name of its type in zone files.
+    /// The name of the record's type in zone files.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Address(IpAddr::V4(_)) => "A",

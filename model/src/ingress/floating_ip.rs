@@ -19,20 +19,21 @@ pub const FLOATING_ADDRESSES_MAX: usize = 8;
 /// How often the leader resends its instructions to a node while nothing changes.
 pub const ORDER_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long a node that hands an address over waits for its connections to end. A client that
-/// connects meanwhile retries after one second, and again after three.
+/// How long a node that hands a floating IP over to another node waits for its open connections to
+/// end. A client that connects meanwhile retries after one second, and again after three.
 pub const HAND_OVER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 const ORDER_DEADLINE: Duration = Duration::from_secs(4);
 const FAILURE_CHARS_MAX: usize = 300;
 
-/// An address that is on one ingress node at a time.
+/// A floating IP: an address that is assigned to one ingress node at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FloatingAddress {
     pub mover: Mover,
-    /// The user has removed it. The record stays until no node has the address any more.
+    /// Whether the user has removed the floating IP. The record is kept until every node has
+    /// released the address.
     pub is_removed: bool,
-    /// The node that the leader has chosen.
+    /// The node that the leader has chosen to own the address.
     pub holder: Option<NodeId>,
     /// When the leader chose `holder`.
     pub since: Timestamp,
@@ -46,7 +47,7 @@ pub struct FloatingAddress {
 }
 
 impl FloatingAddress {
-    /// An address that no node has yet.
+    /// Creates a floating IP that is not assigned to any node yet.
     pub fn new(mover: Mover) -> Self {
         Self {
             mover,
@@ -67,15 +68,15 @@ pub enum Mover {
     /// The owner announces the address on a link. Without an `interface`, the link is the one whose
     /// network contains the address.
     Link { interface: Option<String> },
-    /// The leader assigns it with Hetzner's Cloud API.
+    /// The leader assigns the address through Hetzner's Cloud API.
     Hetzner(ApiAccess),
-    /// The leader posts to the URL, whose path may be a secret. The secret holds the value of
-    /// `Authorization`.
+    /// The leader sends a POST request to `url`, whose path may be confidential. The secret named
+    /// `secret` contains the value of the `Authorization` header.
     Hook { url: String, secret: Option<String> },
 }
 
 impl Mover {
-    /// Where a node puts the address.
+    /// Returns the kind of interface on which a node configures the address.
     pub fn place(&self) -> AddressBinding {
         match self {
             Self::Link { interface } => AddressBinding::Link { interface: interface.clone() },
@@ -88,7 +89,7 @@ impl Mover {
         !matches!(self, Self::Link { .. })
     }
 
-    /// The name of the secret that it needs.
+    /// The name of the secret that this mechanism needs, if any.
     pub fn secret(&self) -> Option<&str> {
         match self {
             Self::Link { .. } => None,
@@ -98,10 +99,10 @@ impl Mover {
     }
 }
 
-/// What is wrong with a floating IP.
+/// A problem with a floating IP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FloatingProblem {
-    /// No ingress node that serves can take it.
+    /// No serving ingress node can take over the address.
     NoNode,
     Obstacle {
         node_id: NodeId,
@@ -120,7 +121,7 @@ pub enum Obstacle {
     Configured,
     NoLink,
     LinkDown,
-    /// The kernel has refused with this error message.
+    /// The kernel rejected the operation with this error message.
     Failed(Quote),
 }
 
@@ -151,23 +152,24 @@ pub struct FloatingOrders {
     pub addresses: BTreeMap<IpAddr, AddressOrder>,
 }
 
-/// What a node is to do about one address.
+/// The leader's instruction to a node for one floating IP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressOrder {
     pub place: AddressBinding,
     pub role: Role,
 }
 
-/// Where a node puts an address.
+/// The interface on which a node configures a floating IP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AddressBinding {
-    /// On a link that it shares with the other ingress nodes, where it announces the address.
+    /// The node configures and announces the address on a link that it shares with the other
+    /// ingress nodes.
     Link { interface: Option<String> },
     /// On `lo`, for packets that a provider routes to the machine.
     Loopback,
 }
 
-/// A node's part in a floating IP.
+/// A node's role for one floating IP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Like [`Self::StandBy`], but the node also probes the link for another machine with the
@@ -179,7 +181,7 @@ pub enum Role {
         /// An earlier owner may still have the address.
         is_contested: bool,
     },
-    /// The node holds off new connections, and responds to the leader once the open ones have
+    /// The node stops accepting new connections, and responds to the leader once the open ones have
     /// ended.
     HandOver,
     /// The node keeps the address until the provider has moved it.
@@ -253,9 +255,9 @@ pub struct FloatingView {
     pub since: Timestamp,
     pub is_settled: bool,
     pub former: Vec<String>,
-    /// The other nodes that could hold it, and are in service.
+    /// The other nodes that are in service and could take over the address.
     pub standby: Vec<String>,
-    /// What is wrong, in Shoal's own words.
+    /// Shoal's own description of the problem, without any external error text.
     pub problem: Option<String>,
     /// The provider's or node's own error text for `problem`.
     pub quote: Quote,

@@ -27,8 +27,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The longest time for which one request keeps a node out of service.
 pub const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long a node stays out of service after it may leave, unless the request says otherwise or
-/// its daemon restarts.
+/// The default time for which a node stays out of service after it is allowed to leave. A restart
+/// of its daemon ends this time early.
 pub const HOLD_DEFAULT: Duration = Duration::from_secs(300);
 
 /// The single object with the ingress settings and the status of each ingress node. It does not
@@ -43,7 +43,7 @@ pub struct Entrance {
     /// The nodes that run a proxy. Empty while there is no route, and also while nothing (such as
     /// DNS records or a floating IP) depends on which nodes are in service.
     pub members: BTreeMap<NodeId, Member>,
-    /// The nodes that were asked to leave.
+    /// The nodes that were requested to go out of service.
     pub departures: BTreeMap<NodeId, Departure>,
     pub floating: BTreeMap<IpAddr, FloatingAddress>,
     /// The addresses that user-managed DNS records may point to. An entry is kept after its node is
@@ -52,12 +52,12 @@ pub struct Entrance {
     pub known: BTreeMap<IpAddr, KnownAddress>,
 }
 
-/// The node that has an address, or had it last.
+/// The node that currently has an address, or that had it last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownAddress {
     pub node_id: NodeId,
     pub node_name: String,
-    /// An ingress node has had the address.
+    /// Whether the address has ever belonged to an ingress node.
     pub had_proxy: bool,
     /// When the address was first seen.
     pub since: Timestamp,
@@ -86,13 +86,13 @@ impl Default for IngressNodesSettings {
     }
 }
 
-/// What the leader has found out about a node that runs a proxy.
+/// The leader's observations about a node that runs a proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub standing: IngressNodeState,
     /// When the status last changed, or the node last entered or left [`Entrance::in_service`].
     pub since: Timestamp,
-    /// Why it has [`IngressNodeState::Failed`].
+    /// The reason why the node is in the state [`IngressNodeState::Failed`].
     pub fault: Option<Fault>,
     /// When [`IngressNodeState::Recovering`] ends.
     pub steady_at: Timestamp,
@@ -112,25 +112,25 @@ pub struct Member {
 #[serde(rename = "NodeStanding")]
 pub enum IngressNodeState {
     Serving,
-    /// Its proxy serves, and its availability is `drain`.
+    /// The node's proxy is serving, but the node's availability is `drain`.
     Drained,
-    /// Its proxy serves again, but has not done so for long enough.
+    /// The node's proxy is serving again after a failure, but its recovery period has not ended.
     Recovering,
-    /// Its proxy serves, but a firewall seems to block clients.
+    /// The node's proxy is serving, but a firewall seems to block clients.
     Blocked,
-    /// Its proxy serves, but is about to stop.
+    /// The node's proxy is serving, but is about to stop.
     Leaving,
     /// The node has failed, and is never put in service in this state.
     Failed,
 }
 
-/// Why a node can't take clients.
+/// The reason why a node can't serve clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
     NodeDown,
-    /// Neither its daemon nor its proxy's ports answer the leader.
+    /// The leader can reach neither the node's daemon nor its proxy's ports.
     Unreachable,
-    /// Its daemon answers, and says that the proxy does not serve.
+    /// The node's daemon responds, and reports that the proxy is not serving.
     ProxyDown,
 }
 
@@ -186,14 +186,14 @@ pub enum IngressNodesChange {
         node_id: NodeId,
         addresses: BTreeSet<IpAddr>,
     },
-    /// Sets those of the [`IngressNodesSettings`] that are given.
+    /// Sets the given fields of the [`IngressNodesSettings`], and leaves the others unchanged.
     Times {
         leave_timeout: Option<Duration>,
         balancer_delay: Option<Duration>,
     },
     /// Ends the [`Departure`] of a node, if it has one.
     Return(NodeId),
-    /// Adds a floating IP, or changes its mover.
+    /// Adds a floating IP, or changes the mechanism (`Mover`) that routes it to its owner.
     PutFloating {
         address: IpAddr,
         mover: Mover,
@@ -202,7 +202,8 @@ pub enum IngressNodesChange {
     Records(RecordChange),
 }
 
-/// What still sends clients to a node that is leaving.
+/// The thing that a leaving ingress node is waiting for, because it may still send clients to the
+/// node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Awaited {
     /// The leader has not checked the other nodes yet.
@@ -250,7 +251,7 @@ impl LeaveProgress {
 #[serde(rename = "EntranceView")]
 pub struct IngressNodesView {
     pub settings: IngressNodesSettings,
-    /// The ingress nodes, and the others that have a confirmed address, by name.
+    /// The ingress nodes and any other nodes with a confirmed public address, sorted by name.
     pub nodes: Vec<IngressNodeView>,
     pub floating: Vec<FloatingView>,
 }
@@ -261,13 +262,13 @@ pub struct IngressNodeView {
     pub id: NodeId,
     pub name: String,
     pub addresses: BTreeSet<IpAddr>,
-    /// `None` if it runs no proxy.
+    /// The node's proxy status. `None` if the node runs no proxy.
     pub member: Option<Member>,
     pub is_in_service: bool,
-    /// Set while it is drained or leaving.
+    /// The node's progress in leaving service. Set while the node is drained or leaving.
     pub progress: Option<LeaveProgress>,
     pub departure: Option<Departure>,
-    /// The node is back after its last absence, and a load balancer has had time to notice. So the
+    /// Whether the node is back in service and a load balancer has had time to notice, so that the
     /// next node may leave.
     pub is_settled: bool,
 }

@@ -65,10 +65,11 @@ pub enum ImageRequest {
         peer: NodeId,
         image: Digest,
         tags: Vec<Reference>,
-        /// The key that `peer` has presented.
+        /// The digest of the public key that `peer` has presented.
         key: Option<KeyDigest>,
     },
-    /// A manager allows every node to download this image for one minute. The response is `()`.
+    /// Sent by a manager to allow every node to download this image for one minute. The response is
+    /// `()`.
     Release(Digest),
     /// The other nodes that this one shares build steps with. The answer is a `Vec<ImagePeer>`.
     Builders,
@@ -118,7 +119,7 @@ impl HeldImage {
         std::iter::once(&self.pin.digest).chain(&self.aliases)
     }
 
-    /// Whether it has come from the repository of `name` in a registry.
+    /// Whether the image was pulled from the registry repository that `name` refers to.
     pub fn is_pulled_from(&self, name: &Reference) -> bool {
         let mut pulled = self.names.iter().filter(|(_, how)| *how == Provenance::Pulled);
         pulled.any(|(own, _)| own.registry() == name.registry() && own.path() == name.path())
@@ -152,7 +153,7 @@ impl IndexPin {
     }
 }
 
-/// How a name came to a node.
+/// How a node obtained an image name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
     /// The name was given by a build, commit, load, import or tag on this node.
@@ -187,7 +188,7 @@ pub enum Priority {
     MadeOnManager,
     PulledOnManager,
     MadeOnWorker,
-    /// A manager has a copy, or the name has a digest.
+    /// A manager has a copy of the image from another node, or the name includes a digest.
     Copy,
 }
 
@@ -204,7 +205,7 @@ pub struct DownloadState {
     pub dropped: Vec<NodeId>,
 }
 
-/// A node's relation to the registry of an image.
+/// Whether a node can fetch, or is fetching, an image from its registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistryUse {
     /// The node has failed to get the image from the registry, or must not ask it.
@@ -219,9 +220,9 @@ pub struct DownloadPlan {
     pub sources: Vec<ImagePeer>,
     /// Whether this node is the one that is to fetch the image from the registry.
     pub fetch: bool,
-    /// The leader has had time to hear from every node.
+    /// Whether the leader has had time to receive reports from every node.
     pub settled: bool,
-    /// Whether nodes have the image, and none of them got it from the registry.
+    /// Whether some nodes have the image, but none of them pulled it from the registry.
     pub home_made: bool,
 }
 
@@ -245,7 +246,8 @@ pub struct ImageDirectives {
     pub idle: Vec<(Digest, Need)>,
     /// Service images that exist on only one node. This node should fetch a second copy.
     pub spares: Vec<Reference>,
-    /// `None`: the leader is too old to tell.
+    /// The images and volumes that services need on this node. `None` if the leader's version is
+    /// too old to report them.
     pub needs: Option<Needs>,
 }
 
@@ -282,7 +284,7 @@ pub enum CopyProgress {
     Transferring,
 }
 
-/// The services' need for an image, in ascending order.
+/// How strongly services need an image, from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Need {
     Nothing,
@@ -297,7 +299,7 @@ pub type PieceHash = [u8; 32];
 /// The first frame of [`crate::rpc::Method::Pieces`], between any two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
-    /// Index, manifest and configuration. The answer is a `Vec<Vec<u8>>`.
+    /// Requests an image's index, manifest and configuration. The response is a `Vec<Vec<u8>>`.
     Documents(Digest),
     /// Subscribes to the pieces of these blobs that the node has. As the node receives pieces, it
     /// responds with lists of them: `Vec<(Piece, PieceHash)>`.
@@ -308,11 +310,11 @@ pub enum PeerRequest {
         blob: Digest,
         index: u32,
         hash: PieceHash,
-        /// Whether the caller knows of no relay that has the piece.
+        /// True if the caller knows of no relaying node that has the piece.
         scarce: bool,
     },
-    /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends
-    /// `()`, the blob of the layer follows, outside of any frame.
+    /// Requests the cached build step with this key. The response is an `Option<BuiltStep>`. If the
+    /// caller then sends `()`, the layer's blob follows, outside of any frame.
     Step(Digest),
 }
 
@@ -320,11 +322,12 @@ pub enum PeerRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuiltStep {
     pub created: Timestamp,
-    /// The digest of its layer's tar, and the bytes of the blob. `None`: it changed no file.
+    /// The digest of the step's layer tar, and the size of the blob in bytes. `None` if the step
+    /// changed no file.
     pub layer: Option<(Digest, u64)>,
 }
 
-/// A piece of one of the blobs of a watch.
+/// Identifies one piece of a blob listed in a `PeerRequest::Watch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Piece {
     /// The blob's index in the `blobs` of `PeerRequest::Watch`.
@@ -337,7 +340,7 @@ pub struct Piece {
 pub enum PieceReply {
     /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
     Granted,
-    /// Another node is getting the piece, and will relay it.
+    /// Another node is already downloading the piece, and will relay it.
     Taken,
     /// The node is already uploading as much as it can.
     Full,

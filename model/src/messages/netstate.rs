@@ -1,8 +1,8 @@
 //! The network state that one node needs, as streamed by the leader.
 //!
-//! The node opens a stream with [`NetFeedRequest::Hello`]. The leader answers with a complete
-//! [`NetUpdate`] of what concerns the node, then with changes; the node reports which version it
-//! has applied. From these answers the leader knows when a change is in force everywhere.
+//! The node opens a stream with [`NetFeedRequest::Hello`]. The leader responds with a complete
+//! [`NetUpdate`] of the records relevant to the node, and then sends changes. The node reports each
+//! version that it has applied, so the leader knows when a change has taken effect on all nodes.
 
 use crate::codec::indexed_map::{Indexed, IndexedMap};
 use crate::codec::{Added, ord_map};
@@ -57,11 +57,12 @@ pub enum NetFeedRequest {
 pub enum NetFeedMessage {
     /// A new state.
     Update(NetUpdate),
-    /// Every node with a live lease has applied that version.
+    /// Every node with a valid lease has applied this version.
     Confirmed { version: Version },
-    /// Make a new WireGuard key.
+    /// Tells the node to generate a new WireGuard key.
     RotateKey,
-    /// Ask the proxy which requests fail. It is sent only from feature level 9 on.
+    /// Tells the node to query its proxy for failing requests. Sent only at feature level 9 and
+    /// above.
     #[serde(rename = "Survey")]
     TrafficPoll(crate::route::traffic_poll::TrafficPoll),
 }
@@ -71,7 +72,8 @@ pub enum NetFeedMessage {
 pub struct NetUpdate {
     /// Whether this update replaces everything that the node knew before.
     pub complete: bool,
-    /// The store's version that the state has after the last message of the update.
+    /// The store version that the node's state reflects once the last message of the update is
+    /// applied.
     pub version: Version,
     /// The changes, at most [`NET_CHANGES_PER_MESSAGE_MAX`].
     pub changes: Vec<NetChange>,
@@ -82,9 +84,9 @@ pub struct NetUpdate {
 /// A change of one record of the network state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetChange {
-    /// Adds or replaces.
+    /// Adds or replaces a record.
     Put(NetRecord),
-    /// Removes; an unknown key is ignored.
+    /// Removes a record. An unknown key is ignored.
     Remove(NetKey),
 }
 
@@ -102,7 +104,7 @@ pub enum EndpointId {
 pub enum NetKey {
     Node(NodeId),
     Network(NetworkId),
-    /// The blocks of a node in a network.
+    /// The address blocks that a node has leased in a network.
     Lease(NetworkId, NodeId),
     Service(ServiceId),
     /// A task or a container.
@@ -119,7 +121,7 @@ pub enum NetKey {
 pub enum NetRecord {
     Node(NetNode),
     Network(NetNetwork),
-    /// The blocks of a node in a network.
+    /// The address blocks that a node has leased in a network.
     Lease(NetLease),
     Service(NetService),
     /// A task or a container.
@@ -219,7 +221,7 @@ pub struct NetDaemon {
     pub sockets: BTreeSet<SocketAddr>,
 }
 
-/// What a node needs to know about a multi-host network.
+/// The settings of a multi-host network that a node needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetNetwork {
     pub id: NetworkId,
@@ -227,13 +229,13 @@ pub struct NetNetwork {
     pub subnets: Subnets,
     /// Whether traffic is kept from leaving the network.
     pub internal: bool,
-    /// The network of published ports.
+    /// Whether this is the ingress network, which carries published ports.
     pub ingress: bool,
     /// MTU in bytes, if the user has set one.
     pub mtu: Option<u32>,
 }
 
-/// The blocks of a node in a network.
+/// The address blocks that a node has leased in a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetLease {
     pub network_id: NetworkId,
@@ -241,7 +243,7 @@ pub struct NetLease {
     pub blocks: BTreeSet<Ipv4Net>,
 }
 
-/// What a node needs to balance a service's connections.
+/// The settings that a node needs to load-balance a service's connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetService {
     pub id: ServiceId,
@@ -263,12 +265,13 @@ pub struct NetService {
     pub former_ports: Vec<PortConfig>,
     /// What a node does when it loses contact with the managers.
     pub on_partition: OnPartition,
-    /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
+    /// The value of the service's [`STACK_LABEL`]. Empty if the service belongs to no stack.
     pub stack: String,
 }
 
 impl NetService {
-    /// The ports that nodes serve for it: those of its spec, and its former ones.
+    /// The ports that nodes serve for the service: those in its spec, and those that only its older
+    /// tasks publish.
     pub fn served_ports(&self) -> impl Iterator<Item = &PortConfig> {
         self.ports.iter().chain(&self.former_ports)
     }
@@ -287,7 +290,7 @@ impl Indexed for NetService {
     }
 }
 
-/// A task or a container in networks.
+/// A task or a container that is attached to networks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetEndpoint {
     pub id: EndpointId,
@@ -295,7 +298,7 @@ pub struct NetEndpoint {
     pub node_id: NodeId,
     /// The task's service and slot (0 for a global service), or `None` for a standalone container.
     pub service: Option<(ServiceId, u64)>,
-    /// `web.3`, or the container's name.
+    /// The task's name, such as `web.3`, or the container's name.
     pub name: String,
     pub endpoints: Vec<Endpoint>,
     /// Whether the endpoint takes new connections: its container runs, is healthy, and is not about
@@ -312,7 +315,7 @@ pub struct NetEndpoint {
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has
     /// none.
     pub hostname: String,
-    /// A task's [`crate::Task::version`], and otherwise 0.
+    /// A task's [`crate::Task::version`], or 0 for a standalone container.
     #[serde(default, with = "Added::<9, 284>")]
     pub version: u64,
     /// Set if the task's node is lost, and the task will not resume even if that node returns. The
@@ -324,7 +327,7 @@ pub struct NetEndpoint {
     #[serde(default, with = "Added::<10, 501>")]
     pub last_exit_at: Option<crate::Timestamp>,
     /// Set if the task's ports or networks differ from its service's, as they do during an update.
-    /// Without it, the task takes all of [`NetService::ports`].
+    /// If `None`, the task receives traffic for all of [`NetService::ports`].
     #[serde(default, with = "Added::<11, 101>")]
     pub targets: Option<TaskTargets>,
 }
@@ -382,15 +385,15 @@ pub struct NetRouted {
 pub struct NetProxy {
     pub id: NodeId,
     pub settings: ProxySettings,
-    /// The leader wants [`NetFeedRequest::Draining`]. For a leader of 0.1.0, the node delays its
-    /// acknowledgements instead.
+    /// Whether the leader wants [`NetFeedRequest::Draining`] messages. With a 0.1.0 leader, the
+    /// node delays its acknowledgements instead.
     #[serde(default, with = "Added::<9, 227>")]
     pub reports_draining: bool,
     /// See [`crate::route::proxy::IngressState::is_out_of_service`].
     #[serde(default, with = "Added::<9, 363>")]
     pub is_out_of_service: bool,
-    /// Something, such as DNS records or a floating IP, depends on which nodes are in service. So
-    /// the node asks the leader before it stops its proxy.
+    /// Whether anything, such as DNS records or a floating IP, depends on which nodes are in
+    /// service. If so, the node must ask the leader before it stops its proxy.
     #[serde(default, with = "Added::<9, 364>")]
     pub is_followed: bool,
 }
@@ -399,7 +402,7 @@ pub struct NetProxy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetRoutes {
     pub id: ServiceId,
-    /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
+    /// The value of the service's [`STACK_LABEL`]. Empty if the service belongs to no stack.
     pub stack: String,
     pub routes: BTreeMap<RouteKey, ProxyRoute>,
 }
@@ -454,7 +457,7 @@ pub struct NetState {
     pub daemons: OrdMap<NodeId, NetDaemon>,
     #[serde(with = "ord_map")]
     pub routed: OrdMap<ServiceId, NetRouted>,
-    /// These hold keys and passwords, so they are left out when the state is saved.
+    /// The proxy records contain keys and passwords, so they are omitted when the state is saved.
     #[serde(skip)]
     pub proxy: ProxyRecords,
 }

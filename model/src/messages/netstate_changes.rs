@@ -31,7 +31,7 @@ impl NetState {
     /// in both. A service that is included keeps all its tasks, and so does any other service that
     /// publishes one of its ports.
     ///
-    /// `None` if something has changed that concerns all services, such as a node or a network.
+    /// Returns `None` if a change affects all services, such as a change to a node or a network.
     pub fn changed_parts(&self, before: &Self) -> Option<[Self; 2]> {
         let is_framed_alike = self.nodes == before.nodes
             && self.networks == before.networks

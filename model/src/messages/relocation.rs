@@ -13,12 +13,13 @@ pub const REGROUP_COMMAND: &str = "shoal join --token none ADDRESS...";
 /// this way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relocation {
-    /// Changes nothing.
+    /// Only queries the node's status, and changes nothing.
     Ask,
-    /// The store has the managers at these addresses.
+    /// Tells the node the managers' addresses as recorded in the store.
     Follow(Vec<ManagerPeer>),
-    /// The operator has given these addresses. Each manager adopts its own new address, and
-    /// contacts the others at theirs until the store has recorded them.
+    /// The managers' new addresses, as given by the operator. Each manager adopts its own new
+    /// address, and contacts the other managers at their given addresses until the store has
+    /// recorded them.
     Regroup(Vec<ManagerPeer>),
 }
 

@@ -38,9 +38,9 @@ pub enum NodeMessage {
     },
     /// States of tasks, at most [`STATUSES_PER_MESSAGE_MAX`].
     Statuses {
-        /// Repeated in the acknowledgement.
+        /// The batch number, which the acknowledgement echoes.
         batch: u64,
-        /// Which task is in which state.
+        /// The status of each task.
         statuses: Vec<(TaskId, TaskStatus)>,
     },
     /// The description or the set of volumes has changed.
@@ -49,9 +49,10 @@ pub enum NodeMessage {
         /// Names of the volumes that the node has.
         volumes: NodeVolumes,
     },
-    /// A planned restart: do not declare this node down for the next 60 s of silence.
+    /// Announces a planned restart: the leader must not declare this node down during `duration_ms`
+    /// (at most 60 s), even if the node is unreachable.
     Hold {
-        /// Milliseconds; zero ends the hold.
+        /// The duration of the hold, in milliseconds. Zero ends the hold.
         duration_ms: u64,
     },
     /// The last message could not be applied: send everything again.
@@ -78,7 +79,8 @@ pub struct ProlongLease {
 /// through the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseProlonged {
-    /// Milliseconds from the request to the kill of [fenced](crate::primitives::fencing) tasks.
+    /// The time from the request until [fenced](crate::primitives::fencing) tasks are killed, in
+    /// milliseconds.
     pub fence_timeout_ms: u64,
 }
 
@@ -100,8 +102,8 @@ pub enum ManagerMessage {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
         heartbeat_period_ms: u64,
-        /// Milliseconds from an answered heartbeat to the kill of
-        /// [fenced](crate::primitives::fencing) tasks.
+        /// The time from an acknowledged heartbeat until [fenced](crate::primitives::fencing) tasks
+        /// are killed, in milliseconds.
         fence_timeout_ms: u64,
         /// The factor that is already included in `heartbeat_period_ms` and `fence_timeout_ms`: see
         /// [`crate::Cluster::slowdown`].
@@ -112,7 +114,8 @@ pub enum ManagerMessage {
         #[serde(default, with = "crate::codec::Added::<9, 104>")]
         closes_cloud_metadata: bool,
     },
-    /// The managers to try when this one is gone, and the version of the store that lists them.
+    /// The managers to connect to if this one becomes unreachable, and the store version that the
+    /// list comes from.
     Managers(Vec<ManagerPeer>, Version),
     /// The role that the node should have now.
     Role(NodeRole),
@@ -123,18 +126,18 @@ pub enum ManagerMessage {
         /// The number of the heartbeat that is answered.
         sequence: u64,
     },
-    /// The statuses of that batch are in the store.
+    /// Acknowledges that a batch of statuses has been written to the store.
     StatusesAck {
         /// The number of the batch in [`NodeMessage::Statuses`].
         batch: u64,
     },
-    /// The session is over, with the reason; reconnect.
+    /// The leader has closed the session for the given reason. The node should reconnect.
     Closed(String),
     /// The node was removed from the cluster: it must stop running the cluster's tasks.
     Removed,
-    /// The hold for a planned restart is in the store: the lease lasts for [`HELD_LEASE`] from when
-    /// the node sent its request. The node ends the hold once no container has that deadline any
-    /// more.
+    /// Confirms that the hold for a planned restart is stored. The node's lease then lasts for
+    /// [`HELD_LEASE`] from when the node sent its request. The node ends the hold once no container
+    /// has that extended deadline any more.
     Held,
     /// The root certificates in the node's description are outdated, and renewing its certificate
     /// will deliver the current ones. Sent only during and after a root rotation.
@@ -171,10 +174,10 @@ impl std::fmt::Debug for ManagerPeer {
     }
 }
 
-/// A set of assignments or a change of it.
+/// A node's complete set of assignments, or an incremental change to that set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignmentsMessage {
-    /// Whether it replaces everything or changes something.
+    /// Whether the message is a complete set or an incremental change.
     pub kind: AssignmentsKind,
     /// Sequence number that the node must be at; ignored for a complete set.
     pub applies_to: u64,
@@ -201,7 +204,8 @@ pub enum AssignmentsKind {
 /// One change of what is assigned to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignmentChange {
-    /// The node runs this task, or its desired state has changed. See also [`Task::is_draining`].
+    /// The task is assigned to the node, or its desired state has changed. See also
+    /// [`Task::is_draining`].
     UpdateTask(Box<Task>),
     /// The task's record is gone. The node stops the task if it runs, and forgets it.
     RemoveTask(TaskId),
@@ -212,6 +216,6 @@ pub enum AssignmentChange {
         /// See [`crate::ServiceSpec::registry_auth`].
         auth: Redacted<String>,
     },
-    /// The secrets and configs of these tasks, which follow.
+    /// The secrets and configs for these tasks. They are sent before the tasks themselves.
     Files { task_ids: Vec<TaskId>, files: crate::secret::TaskFiles },
 }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// not be trusted.
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
-/// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
+/// Requests a tunnel to a task. The node responds with one `Result<(), RpcError>`, and the stream
+/// then becomes the tunnel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachRequest {
     /// The task to reach. [`Target::Builder`] has no task, and ignores this field.
@@ -25,7 +26,7 @@ pub struct ReachRequest {
     pub purpose: Option<Purpose>,
 }
 
-/// What a tunnel to the API of a task's node is for.
+/// The purpose of a tunnel to the API of a task's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     Exec,
@@ -42,7 +43,7 @@ impl Purpose {
     /// Every purpose.
     pub const ALL: [Self; 4] = [Self::Exec, Self::Attach, Self::CopyIn, Self::CopyOut];
 
-    /// The word in the header.
+    /// The purpose's value in the header.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Exec => "exec",
@@ -56,7 +57,7 @@ impl Purpose {
 /// The far end of a tunnel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// Docker's API, reduced to execs and files of the task's containers.
+    /// Docker's API, restricted to exec and file access in the task's containers.
     Api,
     /// A TCP port inside a container of the task.
     Port { container_id: ContainerId, port: u16 },

@@ -25,7 +25,7 @@ pub struct ReceiverSpec {
     /// The receiver's URL. Anyone who knows it can post to the user's chat, so lists show only its
     /// scheme, host and port.
     pub url: Redacted<String>,
-    /// Signs the requests. Empty in lists.
+    /// The key that signs requests to the receiver. Blanked in list responses.
     pub key: Redacted<Vec<u8>>,
     pub form: Form,
     /// The cluster's name in messages. With `None`, titles use "Shoal", and machine-readable fields
@@ -50,7 +50,8 @@ pub enum Form {
     Discord,
     Ntfy,
     Alertmanager,
-    /// No alerts, but a request at a fixed interval for as long as the cluster has a leader.
+    /// Instead of alerts, the receiver gets a request at a fixed interval for as long as the
+    /// cluster has a leader.
     Heartbeat,
 }
 
@@ -99,7 +100,7 @@ pub struct Alert {
     pub transition: Transition,
 }
 
-/// What has happened to a condition.
+/// The kind of change that a condition has gone through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transition {
     Began,
@@ -125,10 +126,10 @@ pub struct Silence {
 /// Which conditions a silence covers, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SilenceSpec {
-    /// `None`: every kind.
+    /// The kind of condition to silence. `None` matches every kind.
     pub kind: Option<ConditionKind>,
-    /// The name of the subject or of its stack. A `*` at the end stands for any text. `None`: every
-    /// subject.
+    /// The name of the condition's subject, or of the subject's stack. A trailing `*` matches any
+    /// suffix. `None` matches every subject.
     pub subject: Option<String>,
     pub comment: String,
 }

@@ -26,7 +26,7 @@ pub const NAME_CHARS_MAX: usize = 256;
 /// The maximum number of bytes of [`Condition::release`].
 const RELEASE_BYTES_MAX: usize = 480;
 
-/// Something that is wrong now. There is at most one of each kind for a subject.
+/// A currently active problem. Each subject has at most one condition of each kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     pub kind: ConditionKind,
@@ -38,7 +38,8 @@ pub struct Condition {
     pub stack: Option<String>,
     /// The severity may change while the condition lasts, and so may the reason and the command.
     pub severity: Severity,
-    /// When it began. It never changes, so with [`Self::key`] it identifies one occurrence.
+    /// When the condition began. This time never changes, so together with [`Self::key`] it
+    /// identifies one occurrence.
     pub since: Timestamp,
     /// Read this through [`Self::reason`]. If `quote` is `None`, this field is in the 0.1.0 format,
     /// which has the quote at the end.
@@ -52,7 +53,8 @@ pub struct Condition {
     /// One line about the latest release of the subject's stack, if that release has a name.
     #[serde(default, with = "Added::<9, 305>")]
     pub release: Option<String>,
-    /// `None` if no cause is known that other conditions could share, and below feature level 10.
+    /// The root cause, which other conditions may share. `None` if no such cause is known, and
+    /// always below feature level 10.
     #[serde(default, with = "Added::<10, 1>")]
     pub cause: Option<Cause>,
     /// `None` in an alert, and in conditions that were stored below feature level 10.
@@ -71,7 +73,7 @@ pub enum Cause {
     /// A drain is not itself a condition, so only its effects have this cause.
     NodeDrained(NodeId),
     MeshPathBroken,
-    /// The service crashes or does not serve, and nothing else is to blame.
+    /// The service is crashing or not serving, and no other cause explains it.
     ServiceDown(ServiceId),
     /// The update of this service has failed, perhaps with the deployment of its whole stack.
     UpdateFailed(ServiceId),
@@ -82,7 +84,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The object whose conditions report the cause itself.
+    /// Returns the subject of the conditions that report this cause directly, such as the node that
+    /// is down.
     pub const fn subject(self) -> Subject {
         match self {
             Self::NodeDown(id)
@@ -96,13 +99,13 @@ impl Cause {
     }
 }
 
-/// Something that a condition is about in addition to its subject, whether or not the condition's
+/// An object that a condition involves in addition to its subject, whether or not the condition's
 /// reason names it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Involved {
     Node(NodeId),
     Route(RouteKey),
-    /// The subject's routes to this port of its tasks.
+    /// The subject's routes that forward to this port of its tasks.
     RoutesToPort(u16),
     /// Every route of the subject.
     AllRoutes,
@@ -126,9 +129,9 @@ struct ConditionDetails {
 pub enum Severity {
     /// Worth knowing, but probably intentional. It does not make `shoal status` fail.
     Notice,
-    /// Somebody should look today.
+    /// An operator should investigate within the day.
     Warning,
-    /// Something does not serve, or is about to stop.
+    /// Something is not serving, or is about to stop serving.
     Critical,
 }
 
@@ -148,7 +151,7 @@ pub enum Subject {
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $word:literal,)*) => {
-        /// What is wrong.
+        /// The kind of problem that a condition reports.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum ConditionKind {
             $($(#[$doc])* $kind,)*
@@ -158,7 +161,7 @@ macro_rules! kinds {
             /// Every kind.
             pub const ALL: &[Self] = &[$(Self::$kind),*];
 
-            /// The word in the API, in metrics and in alerts.
+            /// The name used in the API, in metrics and in alerts.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$kind => $word,)*
@@ -177,7 +180,7 @@ kinds! {
     NodeDown = "node_down",
     DiskLow = "disk_low",
     MemoryLow = "memory_low",
-    /// A node gets no answers from other nodes that are up.
+    /// A node gets no responses through the WireGuard mesh from other nodes that are up.
     MeshPathBroken = "mesh_path_broken",
     ReplicasMissing = "replicas_missing",
     CrashLoop = "crash_loop",
@@ -213,7 +216,7 @@ kinds! {
     RehearsalFailed = "rehearsal_failed",
     /// A btrfs image of a volume is nearly full, or can't grow to what the volume's size needs.
     VolumeRoomLow = "volume_room_low",
-    /// A disk has newer data of a volume than the cluster's record, or may have.
+    /// A disk has, or may have, newer data for a volume than the cluster has on record.
     VolumeInDoubt = "volume_in_doubt",
     /// A check has found damage in the repository of a volume, or of the cluster's state.
     RepositoryDamaged = "repository_damaged",
@@ -263,8 +266,8 @@ kinds! {
     ProjectFilesWritten = "project_files_written",
     /// Several machines have the key of one node, and the operator has to choose one.
     NodeCloned = "node_cloned",
-    /// A repository has backups of a volume, or of the cluster's state, that this cluster does not
-    /// remember.
+    /// A repository contains backups of a volume, or of the cluster's state, that this cluster has
+    /// no record of.
     BackupsUnknown = "backups_unknown",
     /// A repository lacks backups that the cluster has made and not removed.
     BackupsMissing = "backups_missing",
@@ -276,11 +279,11 @@ kinds! {
     CopyUnknown = "copy_unknown",
     /// A migration has stopped a project in Docker, and the cluster is not running it.
     MoveUnfinished = "move_unfinished",
-    /// A service or a container was filling a disk that has data.
+    /// A service or a container was filling up a disk on which data is stored.
     DiskFilled = "disk_filled",
     /// Nodes that are up are not applying changes to routes, addresses and DNS names.
     NetworkStale = "network_stale",
-    /// A path of a route has worked, and now fails for several clients.
+    /// A path of a route that worked earlier is failing for several clients.
     PathFailing = "path_failing",
     /// A user-managed DNS record points to a node that is down or removed.
     DnsRecordStale = "dns_record_stale",
@@ -332,7 +335,8 @@ impl Condition {
         Self { details: Some(Box::new(details)), ..plain }
     }
 
-    /// Like [`Self::worded`], for an alert or for a node's own condition, which have only texts.
+    /// Like [`Self::worded`], but takes plain strings. Used for alerts and for a node's own
+    /// conditions, which have no structured sentences.
     pub fn new(
         kind: ConditionKind,
         (subject, name): (Subject, &str),
@@ -367,7 +371,8 @@ impl Condition {
         self
     }
 
-    /// The condition with its finished texts and its cause, but without its sentences and objects.
+    /// Returns the condition without the structured sentences and involved objects. Its rendered
+    /// texts and its cause are kept.
     #[must_use]
     pub fn without_details(self) -> Self {
         Self { details: None, ..self }
@@ -386,7 +391,7 @@ impl Condition {
         Self { reason, command, quote, ..self.clone() }
     }
 
-    /// Whether a condition of the cluster involves this node.
+    /// Whether this cluster-wide condition involves the node.
     pub fn involves_node(&self, node: &Node) -> bool {
         match &self.details {
             Some(details) => details.involved.contains(&Involved::Node(node.id)),
@@ -415,7 +420,7 @@ impl Condition {
         })
     }
 
-    /// Whether the condition has this [`Involved::ImpairedRoute`].
+    /// Whether the condition lists the route as an [`Involved::ImpairedRoute`].
     pub fn impairs_route(&self, key: &RouteKey) -> bool {
         let route = Involved::ImpairedRoute(key.clone());
         self.details.as_ref().is_some_and(|details| details.involved.contains(&route))
@@ -429,7 +434,7 @@ impl Condition {
         })
     }
 
-    /// Names the latest release of the subject's stack.
+    /// Sets the line that describes the latest release of the subject's stack.
     pub fn set_release(&mut self, text: &str) {
         self.release = Some(printable_bytes(text, RELEASE_BYTES_MAX));
     }
@@ -485,7 +490,8 @@ impl Condition {
     fn texts(&self) -> (&str, &str) {
         match &self.quote {
             Some(quote) => (&self.reason, quote.reveal()),
-            // The format of 0.1.0 has the quote somewhere after the first colon.
+            // In the 0.1.0 format, the quoted output is part of the reason, somewhere after the
+            // first colon.
             None => self.reason.split_once(": ").unwrap_or((&self.reason, "")),
         }
     }
@@ -502,7 +508,7 @@ impl Condition {
 }
 
 impl Severity {
-    /// The word in the API, in metrics and in alerts.
+    /// The name used in the API, in metrics and in alerts.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Notice => "notice",
@@ -513,7 +519,7 @@ impl Severity {
 }
 
 impl Subject {
-    /// The word for its kind in the API, in metrics and in alerts.
+    /// The name of the subject's kind, as used in the API, in metrics and in alerts.
     pub const fn kind(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -527,7 +533,7 @@ impl Subject {
     }
 }
 
-/// The id, or the kind of a subject that has none.
+/// Formats the subject's id, or its kind if it has no id.
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -553,8 +559,8 @@ mod level_9 {
     use crate::Node;
     use crate::route::RouteSpec;
 
-    /// Whether `reason` names the node. A long list of nodes is truncated there, so such a list
-    /// counts as naming any node.
+    /// Whether `reason` names the node. Long node lists are truncated in a reason, so a reason with
+    /// such a list is assumed to name every node.
     pub(crate) fn names_node(reason: &str, node: &Node) -> bool {
         reason.contains(&format!("`{}`", node.display_name())) || reason.contains("` and ")
     }

@@ -1,5 +1,5 @@
-//! Events, in Docker's terms. An engine reports those of its own objects, and a manager those of
-//! the cluster's.
+//! Docker-style events. Each engine reports events for its local objects, and a manager reports
+//! events for cluster objects.
 
 use crate::Timestamp;
 use crate::image::reference::split_tag;
@@ -36,7 +36,7 @@ pub enum EventType {
 }
 
 impl EventType {
-    /// The word in Docker's API.
+    /// The name of this value in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Container => "container",
@@ -65,7 +65,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// The word in Docker's API.
+    /// The name of this value in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Local => "local",
@@ -115,7 +115,7 @@ impl Event {
         }
     }
 
-    /// Bytes of its texts.
+    /// The total size of the event's strings, in bytes.
     pub fn text_bytes(&self) -> usize {
         let attributes = self.attributes.iter().map(|(key, value)| key.len() + value.len());
         let command = self.command.as_ref().map_or(0, |command| command.reveal().len());
@@ -143,7 +143,7 @@ impl Event {
         self
     }
 
-    /// Names the author.
+    /// Sets the user who caused the event.
     #[must_use]
     pub fn by(self, author: Option<Arc<str>>) -> Self {
         Self { author, ..self }

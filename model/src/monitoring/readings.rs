@@ -24,7 +24,8 @@ const NAME_BYTES_MAX: usize = 512;
 pub struct Readings {
     /// The last reading of each node that is not down.
     pub nodes: BTreeMap<NodeId, Arc<MemoryReading>>,
-    /// The bytes that one task of each service needs. They are remembered while no task runs.
+    /// The memory that one task of each service needs, in bytes. A service's value is kept even
+    /// while none of its tasks runs.
     pub needs: BTreeMap<ServiceId, i64>,
 }
 
@@ -45,7 +46,8 @@ pub struct MemoryReading {
 pub struct TaskMemory {
     /// The memory that the task uses, without the caches that the kernel can drop.
     pub bytes: i64,
-    /// Its container has only just started, and may not have all its memory yet.
+    /// Whether the task's container has only just started, so that its memory use may still be
+    /// growing.
     pub is_warming_up: bool,
 }
 

@@ -42,14 +42,14 @@ pub struct Phrase {
     pub kind: PhraseKind,
 }
 
-/// What a phrase stands for, which decides who may read it.
+/// The kind of information in a phrase, which determines who may read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PhraseKind {
     /// Shoal's own words, a number, a time, or the name of a node.
     Public,
     /// The name or the id of an object that belongs to this stack, or to none.
     Owned { stack: Option<String> },
-    /// A name whose object has to be looked up, such as one that a spec refers to.
+    /// The name of an object that has yet to be looked up, such as a name that a spec refers to.
     Name,
     /// Already formatted text that may name unknown objects. Names in it can be found only by
     /// searching the text.
@@ -110,7 +110,7 @@ impl Sentence {
         whole
     }
 
-    /// Its phrases in order. None of them is empty.
+    /// The sentence's phrases in order. None of them is empty.
     pub fn phrases(&self) -> &[Phrase] {
         &self.phrases
     }

@@ -1,4 +1,4 @@
-//! Who has asked for a change.
+//! The author of a change: the user who requested it.
 
 use crate::codec::Added;
 use crate::{IdentityId, NodeId};
@@ -12,7 +12,7 @@ pub struct Author {
     /// The name of the login, the user of the API's socket, or the common name of the client's
     /// certificate, as the node reports it. At most [`Self::USER_CHARS_MAX`] printable characters.
     pub user: String,
-    /// The manager whose API took the request, as the leader has authenticated it.
+    /// The manager whose API received the request, as authenticated by the leader.
     pub node_id: NodeId,
     /// The name that the node had at the time. Empty for a login, whose name means the same on
     /// every node.

@@ -33,7 +33,8 @@ pub fn chain(err: &dyn Error) -> String {
     let mut source = err.source();
     while let Some(cause) = source {
         let message = cause.to_string();
-        // Some wrappers repeat their source.
+        // Skip a message that is already present, because some wrapper errors repeat the message of
+        // their source.
         if !text.ends_with(&message) {
             text.push_str(": ");
             text.push_str(&message);

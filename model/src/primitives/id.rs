@@ -51,7 +51,8 @@ fn parse_base36(text: &str) -> Result<u128, ParseIdError> {
 /// no id can begin with it.
 pub fn bits_with_prefix(prefix: &str) -> Option<std::ops::RangeInclusive<u128>> {
     let first = parse_base36(&format!("{prefix:0<ID_TEXT_LEN$}")).ok()?;
-    // The largest text of 25 digits does not fit into 128 bits.
+    // Saturate at `u128::MAX`, because the largest 25-digit base-36 numbers don't fit into 128
+    // bits.
     let last = parse_base36(&format!("{prefix:z<ID_TEXT_LEN$}")).unwrap_or(u128::MAX);
     (!prefix.is_empty()).then_some(first..=last)
 }
@@ -165,7 +166,7 @@ object_id!(
     ProviderId
 );
 object_id!(
-    /// A token that a provider has signed.
+    /// A token signed by an OpenID Connect provider.
     SpentTokenId
 );
 object_id!(ReceiverId);
@@ -213,7 +214,7 @@ object_id!(
     OperationId
 );
 object_id!(
-    /// A network across hosts.
+    /// A multi-host network.
     NetworkId
 );
 object_id!(

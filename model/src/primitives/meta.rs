@@ -24,7 +24,7 @@ impl std::fmt::Display for Version {
 /// Metadata of every stored object: its version and when it was made and last changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Meta {
-    /// Set by `apply`; a write that names another version is refused as stale.
+    /// Set by `apply`. A write that specifies a different version is rejected as stale.
     pub version: Version,
     /// Proposer's wall clock when the object was made.
     pub created_at: Timestamp,

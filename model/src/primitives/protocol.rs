@@ -13,7 +13,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The word in Docker's API.
+    /// The protocol's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",

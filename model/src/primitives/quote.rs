@@ -1,4 +1,4 @@
-//! Text that Shoal only passes on, and that may therefore hold a password.
+//! Text from outside Shoal that is passed on unchanged, and may therefore contain a password.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,7 +17,7 @@ impl Quote {
         Self(text.into())
     }
 
-    /// The text, for somebody who may also see environments and logs.
+    /// Returns the text. Show it only to users who may also read environment variables and logs.
     pub fn reveal(&self) -> &str {
         &self.0
     }

@@ -25,17 +25,18 @@ pub enum RecordedStack {
 }
 
 impl RecordedStack {
-    /// The record for an object of this stack, or of none.
+    /// Creates the record for an object that belongs to `stack`, or to no stack if it is `None`.
     pub fn of(stack: Option<&str>) -> Self {
         stack.map_or(Self::Outside, |name| Self::In(name.into()))
     }
 
-    /// The stack that Docker's label asks for.
+    /// Returns the stack that Docker's stack label requests.
     pub fn asked_by(labels: &Labels) -> Option<&str> {
         labels.get(STACK_LABEL).map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// The name of the stack. `labels` are those of the object.
+    /// Returns the name of the object's stack. While no stack is recorded yet, the name is read
+    /// from `labels`, the object's labels.
     pub fn name<'a>(&'a self, labels: &'a Labels) -> Option<&'a str> {
         match self {
             Self::Pending => Self::asked_by(labels),

@@ -20,9 +20,10 @@ pub struct ResourceRequirements {
     pub limits: Resources,
     /// Maximum number of processes and threads; zero means "no limit".
     pub pids_limit: i64,
-    /// Counted by the scheduler.
+    /// The resources that the scheduler reserves for the task.
     pub reservations: Resources,
-    /// Swap on top of the memory limit; -1: unlimited; `None`: as much as that limit.
+    /// The swap allowed in addition to the memory limit, in bytes. -1 means unlimited, and `None`
+    /// means the same amount as the memory limit.
     pub swap_bytes: Option<i64>,
     /// 0 to 100; `None` means the node's default.
     pub swappiness: Option<i64>,
@@ -38,9 +39,9 @@ pub type GenericResources = BTreeMap<String, GenericResource>;
 /// A node's resources of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GenericResource {
-    /// Units that are all alike.
+    /// A number of interchangeable units.
     Discrete(u64),
-    /// Units with names. A task learns which ones it has got.
+    /// Individually named units. A task is told which units it was assigned.
     Named(BTreeSet<String>),
 }
 

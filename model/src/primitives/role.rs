@@ -14,7 +14,7 @@ pub enum NodeRole {
 }
 
 impl NodeRole {
-    /// The word in Docker's API and in constraints.
+    /// The role's name in Docker's API and in constraints.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Worker => "worker",

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of runs kept in the history, including skipped runs.
 const RUNS_KEPT_MAX: usize = 20;
 
-/// croner searches until the year 5000. Starting here keeps the search for a date that never occurs
-/// short, and allows for the 28 years after which days and weekdays repeat.
+/// The start of the search that checks whether a schedule ever fires. croner searches until the
+/// year 5000, so starting here keeps the search short for a date that never occurs, but still
+/// covers the 28 years after which dates and weekdays repeat.
 const CHECK_FROM: DateTime = jiff::civil::datetime(4970, 1, 1, 0, 0, 0, 0);
 
 /// The names and ranges of the fields of a crontab.
@@ -67,7 +68,7 @@ pub struct Run {
     pub ended_at: Option<Timestamp>,
 }
 
-/// Where a run stands.
+/// The state of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RunState {
@@ -79,7 +80,7 @@ pub enum RunState {
     Skipped,
 }
 
-/// Why a text does not name the times of a schedule.
+/// The reason why a schedule expression is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TimesError {
     #[error("this date never occurs")]
@@ -96,12 +97,12 @@ pub enum TimesError {
 }
 
 impl Runs {
-    /// The newest run in that state.
+    /// Returns the newest run in `state`.
     pub fn find(&self, state: RunState) -> Option<&Run> {
         self.log.iter().rfind(|run| run.state == state)
     }
 
-    /// Whether another run would be skipped.
+    /// Whether a new run would be skipped under the `overlap` policy.
     pub fn is_busy(&self, overlap: Overlap) -> bool {
         self.find(RunState::Waiting).is_some()
             || (overlap == Overlap::Skip && self.find(RunState::Running).is_some())
@@ -132,8 +133,8 @@ impl Runs {
         }
     }
 
-    /// The next scheduled time that has had no run. Times that are in the log of runs are skipped,
-    /// which matters after the clock was set back.
+    /// Returns the next scheduled time that has had no run. Times that are already in the run
+    /// history are skipped, which matters after the clock was set back.
     pub fn next_due(&self, schedule: &Schedule) -> Option<Timestamp> {
         let next = |after: &Timestamp| schedule.next_after(*after);
         let times = std::iter::successors(next(&self.handled_until), next);
@@ -197,7 +198,8 @@ impl Times {
 }
 
 fn parse_fields(fields: [&str; 5]) -> Option<Cron> {
-    // `*/90` in the minutes would mean every hour, which is not what its author wants.
+    // Detect steps larger than the field's maximum. For example, `*/90` in the minutes field would
+    // run every hour, not every 90 minutes as intended.
     let has_long_step = fields.iter().zip(FIELDS).any(|(field, (_, _, max))| {
         let steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
         steps.max().is_some_and(|step: u32| step > max)
@@ -209,7 +211,8 @@ fn parse_fields(fields: [&str; 5]) -> Option<Cron> {
     parser.parse(&fields.join(" ")).ok().filter(|_| !has_long_step)
 }
 
-/// croner's errors don't say which field is wrong, so each is tried alone.
+/// Finds the invalid field by parsing each field alone, because croner's errors don't say which
+/// field is wrong.
 fn name_bad_field(fields: [&str; 5]) -> TimesError {
     let alone = |at| std::array::from_fn(|other| if other == at { fields[at] } else { "*" });
     let at = (0..fields.len()).find(|at| parse_fields(alone(*at)).is_none()).unwrap_or(0);

@@ -91,7 +91,7 @@ impl Timestamp {
         Self(self.0.saturating_add(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    /// How long after `earlier` this is; zero if it is not.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than this time.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
@@ -116,14 +116,14 @@ impl From<Timestamp> for jiff::Timestamp {
 /// count as a jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockWatch {
-    /// Steps that add up to no more than this are ignored.
+    /// Clock adjustments that add up to no more than this are not reported as a jump.
     tolerance: Duration,
     /// Both clocks' values at the first reading, or at the reading that detected the last jump.
     anchor: Option<(Timestamp, Duration)>,
     has_jumped: bool,
 }
 
-/// How far a wall clock was set.
+/// The direction and size of a wall-clock jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Jump {
     Forward(Duration),

@@ -15,7 +15,7 @@ pub struct Zone {
 /// The rules that define a zone's UTC offset, and when that offset changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ZoneRules {
-    /// Only the name is known so far.
+    /// Only the zone's name is known so far, and not its rules.
     Unknown,
     /// A rule in the form of POSIX's `TZ`, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
     Posix(String),
@@ -49,7 +49,7 @@ impl Zone {
         self.parse().is_some()
     }
 
-    /// Never consults the machine's own time zone database.
+    /// Parses the stored rules. Never consults the machine's own time zone database.
     pub(crate) fn parse(&self) -> Option<TimeZone> {
         match &self.rules {
             ZoneRules::Unknown => None,

@@ -22,9 +22,9 @@ pub const KEEP: Duration = Duration::from_secs(7 * 24 * 3_600);
 pub const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// The maximum number of records in one node's answer.
 pub const ANSWER_RECORDS_MAX: usize = 1_000;
-/// A longer path is cut off.
+/// The maximum length of a recorded path. A longer path is truncated.
 pub const PATH_BYTES_MAX: usize = 256;
-/// A longer method is cut off.
+/// The maximum length of a recorded HTTP method. A longer method is truncated.
 pub const METHOD_BYTES_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 512;
 
@@ -42,7 +42,7 @@ const DISTINCTIONS: [fn(&FailedRequest) -> Group; 6] = [
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FailedRequest {
     pub id: RequestId,
-    /// When it arrived, by the clock of the ingress node.
+    /// When the request arrived, by the clock of the ingress node.
     pub at: Timestamp,
     /// The time until the response head arrived, or until the request failed.
     pub duration_ms: u64,
@@ -57,7 +57,7 @@ pub struct FailedRequest {
     /// The status of the response. `None` if the client left before there was one.
     pub status: Option<u16>,
     pub cause: Cause,
-    /// The task that the cause is about. `None` if the request went to none.
+    /// The task that the cause refers to. `None` if the request was not sent to any task.
     pub task_id: Option<TaskId>,
     /// The node of the task in `task_id`.
     pub node_id: Option<NodeId>,
@@ -66,8 +66,8 @@ pub struct FailedRequest {
     /// The number of earlier requests that were dropped and had the same route, cause, status,
     /// hour, method, path pattern and version as this one.
     pub repeats: u64,
-    /// The number of dropped requests that no similar record counts in `repeats`. They count
-    /// towards totals, but not towards this record's path.
+    /// The number of dropped records that have no similar kept record to count them in `repeats`.
+    /// They count towards totals, but not towards this record's path.
     pub others: u64,
 }
 
@@ -124,7 +124,7 @@ pub enum Kind {
     /// The request got a 5xx status, or no complete response.
     Failed,
     Slow,
-    /// It got a status of 4xx, as most requests of scanners do.
+    /// The request got a 4xx status, as most requests from scanners do.
     Refused,
 }
 
@@ -136,13 +136,13 @@ pub struct ReadFailedRequests {
     pub until: Option<Timestamp>,
     /// `None`: all services, also removed ones.
     pub services: Option<BTreeSet<ServiceId>>,
-    /// A route, or a host for all of its routes.
+    /// Matches one route or, if only a host is given, all routes of that host.
     pub route: Option<String>,
-    /// The beginning of a path or of its pattern.
+    /// Matches a prefix of the request's path, or of the path's pattern.
     pub path: Option<String>,
     /// The lowest and the highest status.
     pub statuses: Option<(u16, u16)>,
-    /// Empty: all.
+    /// The kinds of outcome to match. An empty set matches all kinds.
     pub kinds: BTreeSet<Kind>,
     pub id: Option<RequestId>,
 }
@@ -167,7 +167,7 @@ impl FailedRequest {
         }
     }
 
-    /// The record with texts that are bounded, and safe to show.
+    /// Returns the record with its strings truncated and sanitized for display.
     #[must_use]
     pub fn checked(self) -> Self {
         Self {
@@ -181,7 +181,7 @@ impl FailedRequest {
 }
 
 impl ReadFailedRequests {
-    /// Whether the record belongs in the answer.
+    /// Whether the record matches this query.
     pub fn wants(&self, request: &FailedRequest) -> bool {
         let has_route =
             |route: &str| request.route == route || request.route.split('/').next() == Some(route);
@@ -224,13 +224,16 @@ impl NodeQuery for ReadFailedRequests {
 
     fn check(&self, frame: Self::Frame) -> Result<Self::Answer, RpcError> {
         if frame.len() > ANSWER_RECORDS_MAX {
-            return Err(RpcError::new(ErrorCode::Unavailable, "it has sent too many requests"));
+            return Err(RpcError::new(
+                ErrorCode::Unavailable,
+                "the node returned too many request records",
+            ));
         }
         Ok(frame.into_iter().map(FailedRequest::checked).filter(|it| self.wants(it)).collect())
     }
 }
 
-/// How many requests the records stand for, with those that were left out.
+/// The number of requests that the records represent, including those whose records were dropped.
 pub fn total(records: &[FailedRequest]) -> u64 {
     records.iter().flat_map(|it| [1, it.repeats, it.others]).fold(0, u64::saturating_add)
 }

@@ -1,6 +1,7 @@
 //! Routes: which requests from the internet go to which service. See docs/reference/routes.md.
 //!
-//! This module has what users declare. [`crate::route::proxy`] has what is sent to the proxies.
+//! This module contains the types that users declare. [`crate::route::proxy`] contains the types
+//! that are sent to the proxies.
 
 pub mod failed_requests;
 pub mod options;
@@ -56,7 +57,7 @@ pub struct RouteKey {
 pub struct Narrowing {
     /// The path ends with a slash: `/api/` does not match `/api`.
     pub has_final_slash: bool,
-    /// Nothing below the path matches.
+    /// Whether only the exact path matches, and no path below it.
     pub is_exact: bool,
     /// Only these clients match. Other clients fall through to the next route.
     pub clients: Option<IpNet>,
@@ -76,14 +77,15 @@ pub struct Priority {
     pub is_plain: bool,
     /// The priority of the router.
     pub priority: i64,
-    /// Traefik leaves the order of equal priorities to chance. Here the stricter route comes first.
+    /// Breaks ties between equal priorities: the stricter route comes first. Traefik leaves that
+    /// order undefined.
     pub strictness: u8,
 }
 
 /// The options of a route that only Traefik's labels can set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LabelOptions {
-    /// `None`: the longest prefix wins.
+    /// The route's priority. If `None`, the route with the longest matching prefix wins.
     pub rank: Option<Priority>,
     /// The header `Authorization` is removed after basic authentication.
     pub removes_authorization: bool,
@@ -113,8 +115,8 @@ impl RegexRedirect {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     pub key: RouteKey,
-    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect). 0:
-    /// no request goes to a task.
+    /// The task port that requests are forwarded to. Unused if the route
+    /// [redirects](RouteOptions::redirect). If 0, no request is forwarded to a task.
     pub port: u16,
     pub options: RouteOptions,
     /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of
@@ -122,7 +124,7 @@ pub struct RouteSpec {
     pub basic_auth: Option<String>,
 }
 
-/// The cluster's settings that its proxies get.
+/// The cluster-wide settings that are sent to the proxies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxySettings {
     /// Peers whose `X-Forwarded-*` headers are trusted.
@@ -208,7 +210,7 @@ pub enum BackendProtocol {
     H2c,
 }
 
-/// What a route does on ports 80 and 443.
+/// How a route handles HTTP on port 80 and HTTPS on port 443.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RouteTls {
     /// HTTPS is served, and HTTP is redirected to it.
@@ -233,7 +235,7 @@ pub struct ForwardAuth {
     pub copy_headers: Vec<String>,
 }
 
-/// A host or a path that no route can have.
+/// The error for a host or a path that is not valid in a route.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     #[error(
@@ -319,7 +321,8 @@ impl FromStr for PathPrefix {
 }
 
 impl RouteKey {
-    /// The key of all requests for the host and the path. It sorts before the narrower ones.
+    /// Creates the key that matches all requests for the host and the path. It sorts before the
+    /// keys with further restrictions.
     pub fn new(host: Host, path: PathPrefix) -> Self {
         Self { host, path, only: Narrowing::default() }
     }

@@ -31,7 +31,7 @@ pub enum Stage {
     AfterLogin,
 }
 
-/// A header that is set in every request, in place of the client's.
+/// A header that the proxy sets in every request, replacing any value that the client sent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestHeader {
     pub name: String,
@@ -46,19 +46,21 @@ pub struct RequestHeader {
 pub struct Cors {
     /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
     pub origins: Vec<String>,
-    /// Regular expressions that are looked for in an origin. Only Traefik's labels set them.
+    /// Regular expressions that are matched against the request's origin. Only Traefik labels set
+    /// them.
     pub origin_patterns: Vec<String>,
-    /// The methods that a page may use. Empty: those that the browser asks for.
+    /// The methods that a page may use. An empty list allows whichever method the browser requests.
     pub methods: Vec<String>,
-    /// The headers that a page may send. Empty: those that the browser asks for.
+    /// The headers that a page may send. An empty list allows whichever headers the browser
+    /// requests.
     pub headers: Vec<String>,
     /// The headers of a response that a page may read.
     pub exposed_headers: Vec<String>,
     /// A page may send cookies and passwords.
     pub allows_credentials: bool,
-    /// For how long a browser may remember the answer to a preflight.
+    /// How long a browser may cache the response to a preflight request, in seconds.
     pub max_age_s: Option<u32>,
-    /// When preflights are answered.
+    /// The processing stage at which the proxy responds to preflight requests.
     pub stage: Stage,
     /// Whether the settings come from Traefik labels. If so, as in Traefik, an empty list allows
     /// nothing, and the task's own CORS headers are kept unless they are replaced.
@@ -68,11 +70,12 @@ pub struct Cors {
 /// Which responses are compressed, and how.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compression {
-    /// The encodings on offer. Of those that a client prefers equally, the first is used.
+    /// The supported encodings. If a client prefers several of them equally, the first in this list
+    /// is used.
     pub encodings: Vec<Encoding>,
     /// A response that is known to be shorter than this is not compressed.
     pub bytes_min: u64,
-    /// Media types in lower case. Empty: the usual kinds of text.
+    /// The media types to compress, in lower case. An empty list means the common text types.
     pub included_types: Vec<String>,
     pub excluded_types: Vec<String>,
 }
@@ -91,7 +94,7 @@ pub struct RateLimit {
     pub requests: u32,
     /// From 1 to [`Self::PERIOD_MS_MAX`].
     pub period_ms: u64,
-    /// How many requests may come at once. `None`: as many as in a period.
+    /// The maximum number of requests in a burst. `None` means the number allowed per period.
     pub burst: Option<u32>,
     pub counted_by: CountedBy,
     pub stage: Stage,
@@ -101,7 +104,7 @@ pub struct RateLimit {
 /// other than `Address`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum CountedBy {
-    /// An address of IPv4, or a /64 of IPv6.
+    /// By the client's IPv4 address, or by its IPv6 /64 prefix.
     #[default]
     Address,
     /// The value of this header.
@@ -112,7 +115,8 @@ pub enum CountedBy {
 /// A page that replaces the body of some responses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorPages {
-    /// Empty: [`StatusRange::GATEWAY`]. A status below 400 never gets the page.
+    /// The statuses that get the error page. An empty list means [`StatusRange::GATEWAY`]. A status
+    /// below 400 never gets the page.
     pub statuses: Vec<StatusRange>,
     pub source: PageSource,
 }
@@ -120,10 +124,10 @@ pub struct ErrorPages {
 /// Where a page for errors comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PageSource {
-    /// The name of a config in HTML. Proxies get its newest version as
-    /// [`crate::route::proxy::ProxyRoute::error_page`].
+    /// The name of a config that contains the HTML page. Proxies receive the config's newest
+    /// version as [`crate::route::proxy::ProxyRoute::error_page`].
     Config(String),
-    /// A service makes the page. Only Traefik's labels choose this.
+    /// The page is fetched from a service. Only Traefik labels select this source.
     Service(PageService),
 }
 
@@ -134,8 +138,8 @@ pub struct PageService {
     pub port: u16,
     /// The path and the query. `{status}`, `{originalStatus}` and `{url}` are filled in.
     pub path: String,
-    /// In each pair, a status within the range is replaced by the single status before the client
-    /// gets it.
+    /// Status rewrites. A response status within a pair's range is replaced by that pair's status
+    /// before the response is sent to the client.
     pub rewrites: Vec<(StatusRange, u16)>,
     /// If this stage is after authentication, no error page is fetched for requests that
     /// authentication rejects.
@@ -151,12 +155,13 @@ pub struct StatusRange {
     pub last: u16,
 }
 
-/// A text that is no [`StatusRange`].
+/// The error for a string that is not a valid [`StatusRange`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}`: expected a status such as 404, or a range such as 500-599")]
 pub struct NoStatusRange(String);
 
-/// Whether no route may set a header of this name in a request.
+/// Whether this is a framing or connection header, which routes are not allowed to set in a
+/// request.
 pub fn is_framing_header(name: &str) -> bool {
     FRAMING_HEADERS.iter().any(|framing| framing.eq_ignore_ascii_case(name))
 }
@@ -179,7 +184,7 @@ pub fn is_authority(text: &str) -> bool {
 }
 
 impl RequestHeader {
-    /// Whether it is the header `Host`, which can be changed and not removed.
+    /// Whether this is the `Host` header, which a route can change but not remove.
     pub fn is_host(&self) -> bool {
         self.name.eq_ignore_ascii_case("host")
     }
@@ -218,7 +223,7 @@ impl ErrorPages {
         status >= 400 && (by_default || self.statuses.iter().any(|range| range.contains(status)))
     }
 
-    /// The name of the config, if the page is one.
+    /// Returns the config's name, if the error page comes from a config.
     pub fn config(&self) -> Option<&str> {
         match &self.source {
             PageSource::Config(name) => Some(name),
@@ -226,7 +231,7 @@ impl ErrorPages {
         }
     }
 
-    /// The service, if one makes the page.
+    /// Returns the service, if the error page is fetched from a service.
     pub const fn service(&self) -> Option<&PageService> {
         match &self.source {
             PageSource::Config(_) => None,

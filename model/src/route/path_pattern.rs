@@ -2,7 +2,7 @@
 //!
 //! A pattern is only a heuristic. It may still contain a token, so it is as sensitive as the path.
 
-/// Stands for a segment that names one object among many.
+/// Replaces a variable path segment, such as an object's id.
 const WILDCARD: &str = "*";
 /// The maximum number of path segments that a pattern distinguishes. All further segments share one
 /// wildcard.
@@ -19,7 +19,7 @@ pub fn of(path: &str) -> String {
     if pattern.is_empty() { "/".to_owned() } else { pattern }
 }
 
-/// The segments of the pattern, for a caller that must not allocate. `/` has none.
+/// Returns the segments of the path's pattern, without allocating. The path `/` has no segments.
 pub fn segments(path: &str) -> impl Iterator<Item = &str> {
     let all = path.split('/').filter(|segment| !segment.is_empty());
     all.take(SEGMENTS_MAX + 1).enumerate().map(|(index, segment)| {
@@ -30,7 +30,8 @@ pub fn segments(path: &str) -> impl Iterator<Item = &str> {
 fn is_variable(segment: &str) -> bool {
     let digits = segment.bytes().filter(u8::is_ascii_digit).count();
     let has_capitals = || segment.bytes().any(|byte| byte.is_ascii_uppercase());
-    // Names such as `v1`, `2fa` and `base64` have few digits.
+    // Up to two digits are allowed in a fixed segment, so that names such as `v1`, `2fa` and
+    // `base64` are not taken for ids.
     digits > 2
         || (digits > 0
             && segment

@@ -1,4 +1,5 @@
-//! What the proxy of an ingress node is sent, what it counts, and the cluster's settings for it.
+//! The configuration that is sent to an ingress node's proxy, the proxy's counters, and the
+//! cluster's proxy settings.
 
 use crate::codec::Added;
 use crate::primitives::quote::Quote;
@@ -24,7 +25,8 @@ pub const PROXY_PORTS: [u16; 2] = [80, 443];
 /// ports of routes.
 pub const PROXY_USER_ID: u32 = 65_534;
 
-/// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
+/// Upper bounds of the buckets of [`RouteCounters::durations`]. One additional bucket counts all
+/// longer durations.
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
 
@@ -42,8 +44,8 @@ pub struct IngressState {
     /// are still alive.
     #[serde(default, with = "Added::<9, 480>")]
     pub silent_nodes: BTreeMap<NodeId, Silence>,
-    /// Load balancers are told to send their clients to other nodes. Clients that still arrive are
-    /// served as usual.
+    /// Whether the proxy signals external load balancers to send their clients to other nodes.
+    /// Clients that still arrive are served as usual.
     #[serde(default, with = "Added::<9, 360>")]
     pub is_out_of_service: bool,
     /// The certificate for clients that send no server name (SNI) in their TLS hello, as load
@@ -66,7 +68,7 @@ pub enum Silence {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyRoute {
     pub service_id: ServiceId,
-    /// For the access log and the metrics.
+    /// The service's name, used in the access log and the metrics.
     pub service_name: String,
     pub port: u16,
     pub options: RouteOptions,
@@ -80,13 +82,13 @@ pub struct ProxyRoute {
     /// 503 with this page, or with the proxy's own text if the page is empty.
     #[serde(default, with = "Added::<9, 282>")]
     pub stopped: Option<Vec<u8>>,
-    /// The config that [`RouteOptions::error_pages`] names. While it is missing, responses stay as
-    /// they are.
+    /// The content of the config that [`RouteOptions::error_pages`] names. While that config is
+    /// missing, error responses are passed on unchanged.
     #[serde(default, with = "Added::<9, 456>")]
     pub error_page: Option<Vec<u8>>,
 }
 
-/// Where the requests of a service can go.
+/// The tasks to which the proxy can send a service's requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Backends {
     pub tasks: Vec<Backend>,
@@ -112,7 +114,7 @@ pub struct Backend {
     /// The task runs on the proxy's own node.
     #[serde(default, with = "Added::<9, 482>")]
     pub is_local: bool,
-    /// A release or a rollback is to replace the task.
+    /// Whether a release or a rollback is going to replace the task.
     #[serde(default, with = "Added::<10, 801>")]
     pub is_outdated: bool,
 }
@@ -121,9 +123,9 @@ pub struct Backend {
 /// old port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedPort {
-    /// The port at which the task takes the requests.
+    /// The old port, on which the task still accepts requests.
     pub old: u16,
-    /// The port that the route names now.
+    /// The new port, which the route specifies.
     pub new: u16,
 }
 
@@ -135,7 +137,8 @@ pub struct SiteCertificate {
     pub key: Redacted<String>,
 }
 
-/// What a proxy has counted since it started. Routes and tasks that it no longer has are left out.
+/// A proxy's counters since it started. Routes and tasks that have left its configuration are
+/// omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxyCounters {
     pub routes: BTreeMap<RouteKey, RouteCounters>,
@@ -151,16 +154,16 @@ pub const FAILING_PATHS_MAX: usize = 8;
 /// The maximum number of bytes of [`FailingPath::name`].
 pub const PATH_NAME_BYTES_MAX: usize = 160;
 
-/// The failing paths of each route that has some.
+/// The failing paths, by route. Routes without failing paths are omitted.
 pub type FailingPaths = BTreeMap<RouteKey, Vec<FailingPath>>;
 
-/// A method and [pattern of paths](crate::route::path_pattern) that a proxy has seen working, and
-/// that now fails. The counts start at the first of these failures.
+/// An HTTP method and [path pattern](crate::route::path_pattern) whose requests succeeded at a
+/// proxy earlier, but are failing. The counts start at the first of these failures.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FailingPath {
     /// The hash that identifies the failing path. It is the same on all nodes.
     pub hash: u32,
-    /// Such as `POST /order/*`. It is empty if the route hides its paths.
+    /// The method and path pattern, such as `POST /order/*`. Empty if the route hides its paths.
     pub name: Quote,
     /// The [`Backend::version`] that fails.
     pub version: u64,
@@ -175,12 +178,12 @@ pub struct FailingPath {
     pub clients: u64,
     /// The time from the first failure to the last.
     pub lasted_ms: u64,
-    /// One of the `clients` had been served on this path before.
+    /// Whether one of the failed `clients` had been served successfully on this path before.
     #[serde(default, with = "Added::<10, 980>")]
     pub has_known_client: bool,
 }
 
-/// Whether clients reach a proxy, and whether it reaches tasks.
+/// A proxy's health: whether clients can reach the proxy, and whether the proxy can reach tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxyHealth {
     pub outages: Vec<Outage>,
@@ -192,7 +195,8 @@ pub struct ProxyHealth {
     pub is_balanced: bool,
 }
 
-/// A service has ready tasks, and none of them answers at a port that its routes lead to.
+/// An outage of a service: it has ready tasks, but none of them responds on a port that its routes
+/// forward to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
     pub service_id: ServiceId,
@@ -208,13 +212,13 @@ pub struct Outage {
 /// The requests of one route.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RouteCounters {
-    /// Answers by the first digit of their status, from 1xx to 5xx.
+    /// Response counts by status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Responses by the time until their head arrived, in the buckets of [`DURATION_BOUNDS_MS`].
-    /// The counts are not cumulative.
+    /// A histogram of the time until the response headers arrived, in the buckets of
+    /// [`DURATION_BOUNDS_MS`]. The counts are not cumulative.
     pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
     pub duration_sum_us: u64,
-    /// Requests without an answer, whose clients have left after a long wait.
+    /// The number of requests whose client disconnected after waiting a long time for a response.
     #[serde(default, with = "Added::<9, 500>")]
     pub given_up: u64,
 }
@@ -223,14 +227,14 @@ pub struct RouteCounters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskCounters {
     pub requests: u64,
-    /// Answers with a status of 5xx, and requests that the task did not answer.
+    /// The number of 5xx responses, plus the requests to which the task did not respond.
     pub errors: u64,
 }
 
-/// What an ingress node tells the leader about its proxy.
+/// An ingress node's report to the leader about its proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxyReport {
-    /// Why the proxy does not serve.
+    /// Why the proxy is not serving requests, if it is not.
     pub problem: Option<String>,
     /// The routes that have had requests.
     pub routes: BTreeMap<RouteKey, TaskCounters>,

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// The timeout for a node's connection attempt to another node's port. It allows for one lost
 /// packet.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node waits for its own proxy before it says that the proxy does not serve.
+/// How long a node waits for its own proxy to respond before it reports that the proxy is not
+/// serving.
 pub const PROXY_TIMEOUT: Duration = Duration::from_secs(3);
 const DEADLINE: Duration = Duration::from_secs(4);
 const OUTAGES_MAX: usize = 4_096;
@@ -25,12 +26,12 @@ const PROBLEM_CHARS_MAX: usize = 512;
 #[derive(Debug)]
 pub struct CheckIngress;
 
-/// What an ingress node knows locally.
+/// An ingress node's report on its own proxy and firewall.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressCheck {
     /// `None` if no proxy runs.
     pub proxy: Option<ProxyHealth>,
-    /// Why the proxy does not serve as it should. It may quote another program.
+    /// Why the proxy is not working correctly. The text may include another program's output.
     pub problem: Option<String>,
     pub firewall: [PortAccess; 2],
 }
@@ -38,11 +39,11 @@ pub struct IngressCheck {
 /// Which clients a machine's own firewall allows to reach a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PortAccess {
-    /// Everybody, as far as the rules can be read.
+    /// All clients are allowed, as far as the firewall rules could be read.
     Open,
     /// A rule for this port allows only specific clients.
     Restricted,
-    /// Nobody but the clients that may use every port.
+    /// The port is blocked, except for clients that the firewall allows on every port.
     Closed,
 }
 
@@ -75,7 +76,8 @@ impl NodeQuery for CheckIngress {
     }
 }
 
-/// Asks an ingress node whether its proxy serves. That is cheap enough to ask every second.
+/// Asks an ingress node whether its proxy is serving. The query is cheap enough to send every
+/// second.
 #[derive(Debug)]
 pub struct CheckProxy;
 
@@ -86,8 +88,7 @@ pub struct ProxyCheck {
     pub is_serving: bool,
     /// See [`crate::ingress::Member::is_balanced`].
     pub is_balanced: bool,
-    /// How long the node's daemon has run. It tells the leader that a reboot or an upgrade has
-    /// happened.
+    /// The uptime of the node's daemon. The leader uses it to detect a reboot or an upgrade.
     pub daemon_uptime: Duration,
 }
 

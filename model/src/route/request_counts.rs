@@ -1,4 +1,4 @@
-//! The requests of one route and version, as proxies count them and as nodes keep them for a day.
+//! Request counters per route and version. Proxies collect them, and nodes retain them for a day.
 
 use crate::route::proxy::DURATION_BOUNDS_MS;
 use serde::{Deserialize, Serialize};
@@ -11,17 +11,17 @@ pub struct RequestSubject {
     pub route: String,
     /// The name of the route's service.
     pub service: String,
-    /// The [version](crate::Task::version) of the last task that was chosen for a request. `None`
-    /// if no task was.
+    /// The [version](crate::Task::version) of the last task that was chosen for the request. `None`
+    /// if no task was chosen.
     pub version: Option<u64>,
 }
 
 /// Counters for a set of requests. No sum overflows, whatever values a proxy or a node reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestCounts {
-    /// Answers by the first digit of their status, from 1xx to 5xx.
+    /// Response counts by status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Requests whose client left before the answer.
+    /// The number of requests whose client disconnected before the response.
     pub abandoned: u64,
     /// Requests by the time until the response head arrived or the client left. There is one bucket
     /// for each of [`DURATION_BOUNDS_MS`], and one for longer times. The counts are not cumulative.
@@ -31,7 +31,8 @@ pub struct RequestCounts {
 }
 
 impl RequestCounts {
-    /// One request. It has no `status` if its client left.
+    /// Returns the counters for a single request. `status` is `None` if the client disconnected
+    /// first.
     pub fn one(status: Option<u16>, time: Duration) -> Self {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let mut counts =
@@ -44,7 +45,7 @@ impl RequestCounts {
         counts
     }
 
-    /// Counts the requests of `other` too.
+    /// Adds the counters of `other` to these counters.
     pub fn include(&mut self, other: &Self) {
         let responses = self.responses.iter_mut().zip(other.responses);
         for (sum, more) in responses.chain(self.durations.iter_mut().zip(other.durations)) {
@@ -55,7 +56,7 @@ impl RequestCounts {
         self.duration_max_us = self.duration_max_us.max(other.duration_max_us);
     }
 
-    /// All requests, with or without an answer.
+    /// Returns the total number of requests, with or without a response.
     pub fn requests(&self) -> u64 {
         self.responses.into_iter().fold(self.abandoned, u64::saturating_add)
     }

@@ -10,9 +10,9 @@ use std::fmt;
 /// The Traefik settings that determine which routes its labels open.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TraefikSettings {
-    /// The operator has reviewed the list of routes that the labels open. This is false in a
-    /// cluster that has read labels since 0.1.0. Until the review, such a cluster opens no more
-    /// routes than 0.1.0 did.
+    /// Whether the operator has reviewed the list of routes that the labels expose. This is false
+    /// in a cluster that has been reading labels since 0.1.0. Until the review, such a cluster
+    /// exposes only the routes that 0.1.0 exposed.
     pub is_reviewed: bool,
     /// Whether a service is exposed even without the label `traefik.enable`.
     pub exposed_by_default: bool,
@@ -22,29 +22,30 @@ pub struct TraefikSettings {
     /// Unknown labels that are safe to ignore, because they don't restrict access. Each is `NAME`,
     /// `NAME=VALUE` or `PREFIX*`.
     pub harmless_labels: Vec<String>,
-    /// Entry points by name, in addition to the usual ones or in their place.
+    /// Traefik entry points by name. They extend or override the default entry points.
     pub entry_points: BTreeMap<String, EntryPoint>,
     /// The names of the configs that hold the files of Traefik's file provider.
     pub configs: Vec<String>,
 }
 
-/// Who could reach an entry point of Traefik.
+/// From where a Traefik entry point was reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryPoint {
     /// The internet, on port 80.
     Http,
     /// The internet, on port 443.
     Https,
-    /// Not the internet.
+    /// Not reachable from the internet.
     Private,
 }
 
 /// The result of translating one alternative of a router's rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LabelRoute {
-    /// `HOST[/PATH]`. The host is `*` if the rule names none that a route can have.
+    /// The route as `HOST[/PATH]`. The host is `*` if the rule contains no host that is valid for a
+    /// route.
     pub name: String,
-    /// The service whose labels define the router, or the config.
+    /// The name of the service whose labels define the router, or of the config that defines it.
     pub source: String,
     pub router: String,
     pub state: LabelRouteState,
@@ -62,7 +63,7 @@ pub enum LabelRouteState {
     Unreviewed,
     /// Closed, and Traefik probably did not serve it to the internet either.
     KeptBack,
-    /// Closed, because it can't be honoured.
+    /// Not served, because Shoal can't implement what the labels specify.
     Closed,
 }
 
@@ -70,7 +71,7 @@ impl EntryPoint {
     /// Every kind.
     pub const ALL: [Self; 3] = [Self::Http, Self::Https, Self::Private];
 
-    /// The word in the API.
+    /// Returns the name used in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Http => "http",

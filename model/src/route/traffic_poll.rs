@@ -15,7 +15,8 @@ use std::fmt;
 /// Clients and paths are each hashed into this many buckets, in the same way on all nodes.
 pub const BUCKETS: usize = 16;
 
-/// What a proxy should count from now on. It stops counting anything that is not listed.
+/// Tells a proxy which requests to count from this point on. The proxy stops counting anything that
+/// is not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Survey")]
 pub struct TrafficPoll {
@@ -27,14 +28,15 @@ pub struct TrafficPoll {
 /// Two versions of a service whose requests are counted separately.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Comparison {
-    /// The serial changes when the compared tasks do. Counting then begins again.
+    /// Identifies the set of compared tasks. When that set changes, so does this number, and
+    /// counting restarts.
     pub serial: u64,
     pub tasks: Versions<BTreeSet<TaskId>>,
     /// The route by which the proxy is to [probe](Tally::probes) both versions.
     pub probe: Option<RouteKey>,
 }
 
-/// What a proxy has counted since the previous poll. It has one entry for each entry of the poll.
+/// A proxy's counts since the previous poll, with one entry for each entry of the poll.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "SurveyAnswer")]
 pub struct TrafficPollAnswer {
@@ -49,8 +51,8 @@ pub struct Compared {
     /// Whether the service has had a client in the last few seconds, including the time before the
     /// first poll.
     pub is_visited: bool,
-    /// Each attempt counts, so a request that was repeated elsewhere still counts against the task
-    /// that failed it.
+    /// The request counts of each version. Every attempt is counted, so a request that was retried
+    /// on another task still counts against the task that failed it.
     pub tallies: Versions<Tally>,
     /// The requests that each version has accepted and refused. They are also counted while only
     /// one version serves.
@@ -69,16 +71,16 @@ pub struct Receptions {
     /// static files are excluded, because they often don't reach the application.
     #[serde(rename = "visitors")]
     pub users: Tally,
-    /// The refused requests of `users`, counted by the answer that they got.
+    /// The refused requests of `users`, counted by the kind of response.
     pub refusals: BTreeMap<Refusal, u64>,
-    /// The answer to the last probe.
+    /// How the version responded to the last probe request.
     pub front: Option<Reception>,
 }
 
 /// What a response means for the client that sent the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reception {
-    /// The request was served, was redirected, or was asked to log in.
+    /// The response was a success, a redirect, or a request to log in.
     Accepted,
     Refused(Refusal),
     /// The task has failed or is overloaded, so it is not known whether it would accept the
@@ -102,13 +104,13 @@ pub struct Versions<T> {
     pub new: T,
 }
 
-/// The requests of a route or a version. Each request of a client is in one bucket of `clients`,
-/// and in one of `paths`.
+/// Request counts for a route or a version. Each client request is counted twice: in one bucket of
+/// `clients`, and in one bucket of `paths`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Tally {
     pub clients: [Counts; BUCKETS],
     pub paths: [Counts; BUCKETS],
-    /// The proxy's own requests, which ask for the route's path with `GET`.
+    /// The probes: `GET` requests for the route's path that the proxy itself sends.
     pub probes: Counts,
 }
 
@@ -117,9 +119,10 @@ pub struct Tally {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub sent: u64,
-    /// Answers with a status below 500.
+    /// The number of responses with a status below 500.
     pub served: u64,
-    /// Answers with a status of 5xx, and requests that broke off or found no connection.
+    /// The number of 5xx responses, plus the requests whose connection broke or could not be
+    /// established.
     pub failed: u64,
 }
 
@@ -175,7 +178,7 @@ impl Tally {
 }
 
 impl Counts {
-    /// The requests of both.
+    /// Returns the sum of both sets of counters.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -190,7 +193,7 @@ impl Counts {
         self.served.saturating_add(self.failed)
     }
 
-    /// The requests that have ended, and those that still wait for an answer or were given up by
+    /// Returns the number of all requests: finished, still waiting for a response, or abandoned by
     /// their client.
     pub fn total(self) -> u64 {
         self.sent.max(self.ended())
@@ -215,8 +218,8 @@ impl fmt::Display for Score {
             };
             return write!(
                 f,
-                "the new version refused {refused} with {refusal}, unlike the old one (if that is \
-                 meant, release it with `x-judge: off` in the service, or with `svc update --judge off`)"
+                "the new version refused {refused} with {refusal}, unlike the old one (if this is \
+                 intended, set `x-judge: off` in the service, or use `svc update --judge off`)"
             );
         }
         if self.users.new.sent == 0 && self.probes.new.ended() > 0 {
@@ -234,7 +237,8 @@ impl fmt::Display for Score {
         let Versions { old, new } = self.probes.map(shown);
         write!(
             f,
-            " (of Shoal's own test requests, the new one failed {new}, and the old one {old})"
+            " (of Shoal's own test requests, the new version failed {new}, and the old one failed \
+             {old})"
         )
     }
 }

@@ -4,7 +4,7 @@ pub mod query;
 
 use serde::{Deserialize, Serialize};
 
-/// A method. Numbers are part of the wire format and never reused.
+/// An RPC method. The numbers are part of the wire format and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u16)]
 pub enum Method {
@@ -21,7 +21,8 @@ pub enum Method {
     Leave = 12,
     /// The network state of the node ([`crate::messages::netstate`]).
     NetFeed = 13,
-    /// Addresses for containers of the calling node, and the announcement that its proxy will stop.
+    /// Requests addresses for the calling node's containers, or announces that the node's proxy
+    /// will stop.
     Attach = 14,
     /// The locations of images ([`crate::messages::images::ImageRequest`]).
     Images = 15,
@@ -35,7 +36,7 @@ pub enum Method {
     RaftSnapshot = 22,
     /// Raft: transfer of leadership.
     RaftTransferLeader = 23,
-    /// Raft: would you vote for me?
+    /// Raft: pre-vote request.
     RaftPreVote = 24,
     /// A manager asks to become a member of Raft.
     RaftJoin = 25,
@@ -55,7 +56,8 @@ pub enum Method {
     Pieces = 63,
     /// Tells the node to download an image ([`crate::messages::images::TakeImage`]).
     TakeImage = 64,
-    /// The files of a volume that moves, from its primary node to the target.
+    /// Transfers the files of a volume that is being moved, from its primary node to the target
+    /// node.
     VolumeFiles = 65,
     /// A snapshot of a volume, from its primary node to a standby copy.
     VolumeSnapshot = 66,
@@ -65,10 +67,10 @@ pub enum Method {
     Reach = 100,
     /// Raft: the members according to the called manager's log.
     RaftMembers = 26,
-    /// The node's history of usage, what fills its disk, or a prune. Request and answer are JSON
-    /// text.
+    /// Queries the node's resource usage history or disk usage, or prunes the node. Request and
+    /// response are JSON text.
     Resources = 80,
-    /// The events that a node has kept, and new ones, as JSON texts.
+    /// Streams the node's stored events and new events, as JSON texts.
     Events = 70,
     /// The resource usage of the listed tasks ([`crate::service::automation::TaskLoad`]).
     TaskLoads = 90,
@@ -78,12 +80,12 @@ pub enum Method {
     MissingPaths = 91,
     /// Which of the listed uploaded bind mounts have been written to by tasks on the node.
     WrittenCopies = 97,
-    /// The requests that the node's proxy has had in the last day.
+    /// Returns the request counts of the node's proxy for the last day.
     RequestHistory = 110,
     /// The state of the node's proxy and of its ports
     /// ([`crate::route::reachability::CheckIngress`]).
     CheckIngress = 111,
-    /// The node tries the ports of an ingress node
+    /// Asks the node to try connecting to the ports of an ingress node
     /// ([`crate::route::reachability::ConnectToIngress`]).
     ConnectToIngress = 112,
     /// Whether the node's proxy serves ([`crate::route::reachability::CheckProxy`]).
@@ -94,35 +96,38 @@ pub enum Method {
     CheckAccessPort = 150,
     /// A page of the node's audit records.
     Audit = 145,
-    /// How full the node's audit journals are, and how much of them has been sent.
+    /// Returns how full the node's audit journals are, and how much of their content has been sent.
     AuditState = 146,
     /// A manager that has lost its log asks for a new Raft id
     /// ([`crate::control::RaftRejoinRequest`]).
     RaftRejoin = 160,
-    /// Raft: the leader tells a member that its log lacks an entry that it has acknowledged.
+    /// Raft: the leader notifies a member that the member's log is missing an entry that it had
+    /// acknowledged.
     RaftLogLost = 161,
-    /// What the node has at some paths ([`crate::storage::host_path::InspectPaths`]).
+    /// Inspects the given host paths on the node ([`crate::storage::host_path::InspectPaths`]).
     InspectPaths = 92,
     /// The memory of the node and of its tasks ([`crate::monitoring::readings::ReadMemory`]).
     Memory = 93,
     /// A project's state in the node's Docker, or one step of its migration. Request and response
     /// are JSON text.
     Docker = 170,
-    /// A machine asks whether it may act as its node ([`crate::cluster::clones::AdmitMachine`]).
+    /// A machine requests permission to act under its node identity, which guards against clones
+    /// ([`crate::cluster::clones::AdmitMachine`]).
     AdmitMachine = 180,
-    /// The [`crate::primitives::id::BootId`] of the called machine, for a caller that has the same
-    /// key.
+    /// Returns the [`crate::primitives::id::BootId`] of the called machine, to a caller that has
+    /// the same node key.
     Boot = 181,
     /// A heartbeat on a separate stream, while the session is busy
     /// ([`crate::messages::session::ProlongLease`]).
     ProlongLease = 17,
-    /// A manager says where the managers are now ([`crate::messages::relocation::Relocation`]).
+    /// A manager announces the managers' new addresses
+    /// ([`crate::messages::relocation::Relocation`]).
     Relocate = 182,
     /// The node's records of failed requests
     /// ([`crate::route::failed_requests::ReadFailedRequests`]).
     FailedRequests = 113,
-    /// [`Self::NetFeed`] through a manager that does not lead, for a node that can't reach the
-    /// leader.
+    /// [`Self::NetFeed`] relayed through a manager other than the leader, for a node that can't
+    /// reach the leader.
     RelayedNetFeed = 190,
     /// The relaying manager's call to the leader for a relayed feed. Its first frame is the node's
     /// id.
@@ -211,7 +216,8 @@ impl Method {
         Self::ConnectToIngress,
     ];
 
-    /// The one table of who may call what.
+    /// Returns the access level that a caller needs for this method. This is the only place that
+    /// defines it.
     pub const fn access(self) -> Access {
         match self {
             Self::Join | Self::Readmit => Access::Open,
@@ -283,7 +289,8 @@ impl Method {
     }
 }
 
-/// Kind of a failed call; one `match` per boundary maps it to a status or an exit code.
+/// The kind of error of a failed call. Each API boundary maps it to a status or an exit code in a
+/// single `match`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ErrorCode {
     /// The request is wrong; the same request will fail again.
@@ -331,7 +338,7 @@ impl ErrorCode {
 #[error("{message}")]
 pub struct RpcError {
     pub code: ErrorCode,
-    /// Whole chain of causes in words for the user.
+    /// The user-facing error message, including the whole chain of causes.
     pub message: String,
 }
 

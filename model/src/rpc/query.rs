@@ -1,4 +1,4 @@
-//! What a manager may ask a node at its bulk port.
+//! The queries that a manager can send to a node's bulk transfer port.
 
 use crate::rpc::{Method, RpcError};
 use serde::Serialize;
@@ -20,7 +20,7 @@ pub trait NodeQuery: Send + Sync + 'static {
     type Request: Serialize + DeserializeOwned + Send + Sync;
     /// The response's wire type. It comes from the node, and has not been validated.
     type Frame: Serialize + DeserializeOwned + Send + Sync;
-    /// The answer after [`Self::check`].
+    /// The validated response, as returned by [`Self::check`].
     type Answer: Send + 'static;
 
     /// How long another node may take to answer, or to begin its stream.
@@ -30,7 +30,7 @@ pub trait NodeQuery: Send + Sync + 'static {
     /// the node may be unreachable only from the leader.
     fn asks_down_node(&self) -> bool;
 
-    /// What is sent to the node.
+    /// Returns the request to send to the node.
     fn request(&self) -> Self::Request;
 
     /// Checks a frame against its size limits, and makes its texts safe to show.

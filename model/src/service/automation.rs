@@ -1,5 +1,5 @@
-//! What the leader changes in a service automatically: the number of replicas, and the image
-//! digest.
+//! Automatic changes that the leader makes to a service: autoscaling its replicas, and updating its
+//! image digest.
 //!
 //! None of the settings is part of a task's spec, so a change of them replaces no task. See
 //! docs/reference/automation.md.
@@ -25,7 +25,8 @@ pub const ROLLED_BACK_MAX: usize = 32;
 /// The maximum number of characters of [`Note::text`].
 const NOTE_CHARS_MAX: usize = 600;
 
-/// Asks a node what these tasks have used. The answer leaves out a task without a recent sample.
+/// Asks a node for the resource usage of these tasks. The response omits tasks without a recent
+/// sample.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadTaskLoads(pub Vec<TaskId>);
 
@@ -48,26 +49,26 @@ impl NodeQuery for ReadTaskLoads {
         self.0.clone()
     }
 
-    /// Only the tasks that were asked for count, and each of them once.
+    /// Drops duplicate entries, and entries for tasks that were not requested.
     fn check(&self, frame: Self::Frame) -> Result<Self::Answer, RpcError> {
         let loads: BTreeMap<_, _> = frame.into_iter().take(self.0.len()).collect();
         Ok(self.0.iter().filter_map(|id| Some((*id, *loads.get(id)?))).collect())
     }
 }
 
-/// What one task has used in its node's last sample.
+/// One task's resource usage in its node's latest sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskLoad {
-    /// 1,000 is one busy CPU.
+    /// CPU usage in thousandths of a CPU: 1,000 is one fully busy CPU.
     pub milli_cpus: u64,
-    /// Without the caches that the kernel can drop.
+    /// Memory usage, excluding the caches that the kernel can reclaim.
     pub memory_bytes: u64,
     /// How long before the response the sampling period began. A 0.1.0 node does not report this.
     #[serde(default, with = "Added::<9, 280>")]
     pub began_ms_ago: u64,
 }
 
-/// What the leader has last done for a service automatically.
+/// The record of the leader's latest automatic actions on a service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Automation {
     /// The autoscaler's latest note.
@@ -94,7 +95,7 @@ impl Automation {
         self.scaling.iter().chain(&self.following)
     }
 
-    /// Notes a rollback from the image of `old` to that of `new`, if they differ.
+    /// Records a rollback from the image of `old` to the image of `new`, if the two images differ.
     pub fn note_rollback(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
         let restored = new.image_digest();
         let Some(left) = old.image_digest().filter(|digest| Some(digest) != restored.as_ref())
@@ -109,7 +110,8 @@ impl Automation {
     }
 }
 
-/// A change and its reason, or the reason why none can be made.
+/// A message for the user that describes an automatic change and its reason, or why no change can
+/// be made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     pub at: Timestamp,
@@ -120,7 +122,8 @@ pub struct Note {
 }
 
 impl Note {
-    /// A note whose text is cut to its bound, and free of control characters.
+    /// Creates a note. The text is truncated to its length limit and made free of control
+    /// characters.
     pub fn new(at: Timestamp, text: &str, is_problem: bool) -> Self {
         Self { at, text: printable(text, NOTE_CHARS_MAX), is_problem }
     }

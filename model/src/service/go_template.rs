@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// The functions of Go, and Swarm's `join`.
+/// The built-in functions of Go templates, plus Swarm's `join`.
 const FUNCTIONS: [&str; 20] = [
     "and", "call", "eq", "ge", "gt", "html", "index", "join", "js", "le", "len", "lt", "ne", "not",
     "or", "print", "printf", "println", "slice", "urlquery",
@@ -52,7 +52,7 @@ pub struct TemplateFailure {
 /// A call of a lookup function: its name, and its one text argument.
 type Question = (&'static str, String);
 
-/// What the functions of one run share.
+/// The state that the template functions share during one run.
 #[derive(Default)]
 struct Run {
     bytes_left: usize,
@@ -80,7 +80,10 @@ impl Program {
         let actions = source.split("{{").map(|part| part.trim_start_matches('-').trim_start());
         let elses = actions.filter_map(|action| action.strip_prefix("else"));
         if elses.filter(|rest| !rest.trim_start().starts_with(['}', '-'])).count() > ELSE_IFS_MAX {
-            return Err(TemplateFailure { line: 1, problem: "it has more than 64 `else if`" });
+            return Err(TemplateFailure {
+                line: 1,
+                problem: "the template has more than 64 `else if` branches",
+            });
         }
         check_balance(&source)?;
         let (main, defined) = parse_tree(&source)?;
@@ -97,8 +100,8 @@ impl Program {
     /// Renders the template with the fields in `data`. Every step, value and output byte is charged
     /// to `bytes_left`.
     ///
-    /// `lookup` gets the name of a function and its argument. It returns `None` if that names no
-    /// file.
+    /// `lookup` is called with the name of a lookup function and its argument. It returns `None` if
+    /// the argument names no existing file.
     pub(crate) fn run(
         self,
         data: &Value,
@@ -139,7 +142,7 @@ fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), TemplateFailu
         } else {
             1
         },
-        problem: "the syntax is not that of Go's templates",
+        problem: "invalid Go template syntax",
     })
 }
 
@@ -152,10 +155,7 @@ fn check_balance(source: &str) -> Result<(), TemplateFailure> {
     let (main, _) = parsed.map_err(|err| TemplateFailure { line: err.line.min(lines), ..err })?;
     match main.nodes.last() {
         Some(Node::Action(last)) if last.pos.line > lines => Ok(()),
-        _ => Err(TemplateFailure {
-            line: lines,
-            problem: "an `end` or `else` is missing or surplus",
-        }),
+        _ => Err(TemplateFailure { line: lines, problem: "missing or unexpected `end` or `else`" }),
     }
 }
 
@@ -186,7 +186,7 @@ impl Run {
             (None, Some(TemplateError::MissingKey { .. })) => {
                 "no such field of .Service, .Node or .Task, or no such label"
             }
-            (None, _) => "a function, a variable or a template is not used as Go allows",
+            (None, _) => "invalid use of a function, a variable or a template",
         };
         TemplateFailure { line: self.line, problem }
     }
@@ -225,7 +225,8 @@ fn functions(run: &SharedRun, lookups: &[&'static str]) -> Template {
         Ok("".into())
     });
     let pay = run.function(|run, args| {
-        // Go gives the empty text for a label that is missing, where the library gives nil.
+        // For a missing label, Go returns the empty string but the library returns nil. So nil is
+        // treated as the empty string.
         let value = args.last().filter(|it| !matches!(it, Value::Nil));
         run.pay(value.map_or(0, bytes_of))?;
         Ok(value.cloned().unwrap_or_else(|| "".into()))
@@ -267,7 +268,7 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     let Some((format, values)) = args.split_first() else { return Ok("".into()) };
     let format = format.as_str().unwrap_or_default();
     if has_large_precision(format, values) {
-        run.problem = Some("a precision or a `*` of `printf` is above 1,000");
+        run.problem = Some("a `printf` precision or `*` argument is above 1,000");
         return Err(TemplateError::Write);
     }
     let longest = values.iter().map(bytes_of).max().unwrap_or(0);
@@ -278,8 +279,8 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
         let width = if flags.contains('*') { PRINTF_WIDTH_MAX } else { widest };
         run.pay(longest + width.min(PRINTF_WIDTH_MAX))?;
     }
-    // The library offers its own functions only inside a template, whose parsing costs some steps
-    // too.
+    // The library's `printf` can be called only from a template, so this runs a small template.
+    // Charge a few extra steps for parsing it.
     run.pay(STEP_BYTES * 8)?;
     let list: String = (0..args.len()).map(|at| format!(" (index . {at})")).collect();
     gotmpl::execute(&format!("{{{{printf{list}}}}}"), &Value::List(args.into())).map(Value::from)
@@ -301,7 +302,7 @@ fn has_large_precision(format: &str, values: &[Value]) -> bool {
 
 fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), TemplateFailure> {
     let is_short = |name: &T| name.as_ref().len() <= NAME_BYTES_MAX;
-    let problem = "a name has more than 256 bytes, or a chain more than 8 fields";
+    let problem = "a name is longer than 256 bytes, or a field chain has more than 8 fields";
     let fits = names.len() <= FIELDS_MAX && names.iter().all(is_short);
     fits.then_some(()).ok_or(TemplateFailure { line: pos.line, problem })
 }
@@ -309,7 +310,7 @@ fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), TemplateFailu
 /// Instruments `list`, so that every expression charges the budget and every action records its
 /// line. The parser limits the recursion depth.
 fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), TemplateFailure> {
-    // An empty body of a loop must cost something too.
+    // Add an action to an empty body, so that iterating an empty loop is charged to the budget too.
     let mut nodes = Vec::from_iter(list.nodes.is_empty().then(|| note_line(list.pos)));
     for mut node in std::mem::take(&mut list.nodes) {
         match &mut node {
@@ -376,7 +377,8 @@ fn meter_expr(expr: &mut Expr, lookups: &[&str]) -> Result<(), TemplateFailure> 
     }
 }
 
-/// An action that prints the empty text, which [`Output`] charges a step for.
+/// Returns an action that records the current line. It prints an empty string, for which [`Output`]
+/// charges one step.
 fn note_line(pos: Pos) -> Node {
     let line = Expr::Number(pos, Number::Int(pos.line as i64));
     Node::Action(ActionNode { pos, pipe: pipe_of(call(pos, AT_LINE, Some(line))) })
@@ -489,9 +491,9 @@ mod tests {
             (r#"{{printf "%.*e" 65535 1.0}}"#, "precision"),
             (&chain, "8 fields"),
             (&name, "256 bytes"),
-            ("a=1\n{{if 1}}x{{end}}{{end}}\nauth=required\n", "surplus"),
-            ("{{0}}{{end}}auth=required", "surplus"),
-            ("a{{else}}b", "surplus"),
+            ("a=1\n{{if 1}}x{{end}}{{end}}\nauth=required\n", "unexpected"),
+            ("{{0}}{{end}}auth=required", "unexpected"),
+            ("a{{else}}b", "unexpected"),
             ("{{if 1}}a", "missing"),
         ] {
             let failure = run(source.as_bytes()).unwrap_err();

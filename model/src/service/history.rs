@@ -8,8 +8,8 @@ use std::sync::Arc;
 /// The maximum number of earlier versions that a service keeps.
 const VERSIONS_MAX: usize = 10;
 
-/// Maximum encoded size of a service's earlier versions, which every write of the service carries.
-/// The last completed version is kept even if it alone is larger.
+/// The maximum encoded size of a service's earlier versions, which are included in every write of
+/// the service. The last completed version is kept even if it alone is larger.
 const BYTES_MAX: usize = 64 << 10;
 
 /// The version history of a spec. Changing only the replica count or the registry credentials does
@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 64 << 10;
 pub struct History {
     /// How many versions came before the current one.
     pub replaced: u64,
-    /// When the current version arrived, unless it is the first.
+    /// When the current version was created. `None` for the first version.
     pub changed_at: Option<Timestamp>,
     /// Who made the current version. The store sets it from the Raft entry.
     pub author: Option<Arc<Author>>,
@@ -42,10 +42,12 @@ pub struct History {
 /// One version of a spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpecVersion {
-    /// Counts the specs of the service from 1. People see [`Self::shown_number`].
+    /// The version's internal number, starting at 1 for each service. Users see
+    /// [`Self::shown_number`] instead.
     pub number: u64,
     pub created_at: Timestamp,
-    /// `None` if the cluster made it, as in an automatic rollback.
+    /// The user who created the version. `None` if the cluster created it, as in an automatic
+    /// rollback.
     pub author: Option<Arc<Author>>,
     pub rollout: Rollout,
     /// The spec, without its registry credentials.
@@ -58,7 +60,7 @@ pub struct SpecVersion {
 }
 
 impl SpecVersion {
-    /// The number that people see and type.
+    /// Returns the version number that users see and pass to commands.
     pub fn shown_number(&self) -> u64 {
         self.number_in_stack.unwrap_or(self.number)
     }
@@ -101,7 +103,7 @@ impl History {
         }
     }
 
-    /// Takes out the oldest version other than the last completed one.
+    /// Removes and returns the oldest version, skipping the last completed version.
     pub fn forget_oldest(&mut self) -> Option<SpecVersion> {
         let needed = self.last_completed().map(|version| version.number);
         let oldest = self.earlier.iter().position(|it| Some(it.number) != needed)?;
@@ -109,10 +111,10 @@ impl History {
     }
 }
 
-/// Returns the spec of `version` with the replica count of `current`, and with the registry login
-/// of `current` if the registry is the same. There are two exceptions for the count. A version with
-/// local data never gets the autoscaler's count, and a version whose data had one writer never gets
-/// the count of a spec without that data.
+/// Returns the spec that restores `version`. It has the replica count of `current`, and the
+/// registry login of `current` if the registry is the same. `version` keeps its own count in two
+/// cases: if it has local data and `current` is autoscaled, or if the count of `current` would add
+/// writers to data that only `version` writes, with at most one replica.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
     let (then, today) = (&version.task, &current.task);
     let adds_writers = matches!(version.mode, ServiceMode::Replicated { replicas: 0 | 1 })

@@ -40,7 +40,7 @@ pub enum UpdateState {
 }
 
 impl UpdateState {
-    /// The word in Docker's API.
+    /// Returns the state's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Updating => "updating",
@@ -72,15 +72,15 @@ impl UpdateState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateStatus {
     pub state: UpdateState,
-    /// When the newest spec arrived.
+    /// When the update started, which is when the newest spec was submitted.
     pub started_at: Timestamp,
     pub completed_at: Option<Timestamp>,
     /// Why the update is in this state, in words for the user.
     pub message: String,
     /// The user has paused the update. A change that replaces no task does not resume it.
     pub held: bool,
-    /// The default deadline has paused the update while a task with data is still starting. The
-    /// update resumes once that task is no longer starting.
+    /// Whether the update was paused by the default deadline while a task with data was still
+    /// starting. The update resumes once that task has left the starting phase.
     pub awaits_start: bool,
     /// The update is held at a canary until the user promotes or aborts it.
     pub canary: Option<Canary>,
@@ -89,18 +89,21 @@ pub struct UpdateStatus {
     pub score: Option<crate::route::traffic_poll::Score>,
 }
 
-/// A trial of a service's spec: a few tasks run it beside all those of the last completed version,
-/// and get only a share of the requests of its routes. See docs/guides/canary.md.
+/// A canary release: a few tasks run the new spec alongside all tasks of the last completed
+/// version, and receive only a share of the requests to the service's routes. See
+/// docs/guides/canary.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Canary {
     /// The share of requests, from 1 to 100.
     pub percent: u8,
-    /// The [`Service::spec_version`] before the trial. Tasks of a later one belong to the canary.
+    /// The [`Service::spec_version`] before the canary began. Tasks with a later spec version
+    /// belong to the canary.
     pub stable_version: u64,
 }
 
 impl Canary {
-    /// The maximum number of tasks of a canary. An abort ends them all in one entry.
+    /// The maximum number of canary tasks. It is limited because an abort stops them all in one
+    /// Raft entry.
     pub const TASKS_MAX: u64 = 500;
 
     /// How many canary tasks run in addition to `stable` tasks, so that no canary task has more
@@ -128,7 +131,7 @@ impl UpdateStatus {
         self.message.trim_start_matches(Self::ROLLED_BACK)
     }
 
-    /// An update that begins.
+    /// Returns the status of an update that has just begun.
     pub fn updating(started_at: Timestamp) -> Self {
         Self {
             state: UpdateState::Updating,
@@ -180,7 +183,7 @@ pub struct Service {
     /// When a job was last run again.
     pub rerun_at: Option<Timestamp>,
     pub automation: Automation,
-    /// Left out in lists of services.
+    /// The service's version history. It is omitted when services are listed.
     pub history: History,
     /// The runs of a scheduled job. Lists of services leave them out.
     pub runs: Runs,
@@ -190,8 +193,8 @@ pub struct Service {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 630>")]
     pub stack: crate::RecordedStack,
-    /// The stack's last deployment determined that two tasks may write the service's volumes during
-    /// an update.
+    /// Whether the stack's last deployment determined that two tasks may write the service's
+    /// volumes at once during an update.
     #[serde(default, with = "crate::codec::Added::<11, 167>")]
     pub may_share_volumes: bool,
 }
@@ -230,7 +233,8 @@ impl Service {
             || (self.stack().is_some() && self.defaults.may_roll_back(&self.spec))
     }
 
-    /// Whether a task is ready only once the ports of the service's routes take connections.
+    /// Whether a task counts as ready only once it accepts connections on the ports of the
+    /// service's routes.
     pub fn awaits_route_ports(&self) -> bool {
         self.has_route_defaults()
             || (self.spec.task.lifecycle == Lifecycle::Compose && self.spec.job.is_none())
@@ -266,7 +270,7 @@ impl Service {
         }
     }
 
-    /// Sums up how the service is updated. `None` unless it has a route or
+    /// Returns a summary of how the service is updated. `None` unless the service has a route or
     /// [rolls back by default](Self::rolls_back_by_default).
     pub fn rules(&self) -> Option<Rules> {
         let is_routed = self.defaults.is_routed(&self.spec) && self.spec.job.is_none();
@@ -285,9 +289,9 @@ impl Service {
         })
     }
 
-    /// The shown number of the version that has [`Self::spec_version`]. The stable side of a canary
-    /// is planned as a service with the earlier `spec_version`, so it gets the number of the last
-    /// completed version.
+    /// Returns the user-visible number of the version that [`Self::spec_version`] refers to. During
+    /// a canary, the stable tasks are planned from a copy of the service with the earlier
+    /// `spec_version`. For that copy, this returns the number of the last completed version.
     pub fn version_of_new_tasks(&self) -> u64 {
         let is_stable_side =
             self.canary().is_some_and(|canary| self.spec_version <= canary.stable_version);
@@ -300,8 +304,8 @@ impl Service {
         self.update_status.as_ref().filter(|it| it.state.is_moving() || it.state.is_paused())
     }
 
-    /// The settings by which tasks are replaced now, with the defaults filled in: those of an
-    /// unfinished rollback, or else those of an update.
+    /// Returns the settings that currently govern task replacement, with the defaults filled in:
+    /// the rollback settings during an unfinished rollback, and the update settings otherwise.
     pub fn rollout(&self) -> UpdateConfig {
         let rolls_back = self.unfinished_update().is_some_and(|it| it.state.is_rollback());
         if rolls_back { self.rollback_config() } else { self.update_config() }
@@ -328,10 +332,12 @@ impl Service {
         needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
-    /// Whether a new task starts before the old one stops. A named volume rules that out, and so
-    /// does `--on-partition stop`, which guarantees that a slot never runs twice. With the route
-    /// defaults, tasks may share a volume that they only read. Volumes that are declared for
-    /// several writers are shared during an update, but not while they move to another node.
+    /// Whether a new task starts before the old one stops.
+    ///
+    /// It never does with `--on-partition stop`, which guarantees that a slot never runs twice. Nor
+    /// does it with a named volume, with two exceptions: a read-only volume of a service that uses
+    /// [the defaults for routed services](Self::has_route_defaults), and, during an update only, a
+    /// volume that is declared for several writers.
     pub fn starts_first(&self) -> bool {
         self.starts_first_by(&self.rollout())
             && (!self.shares_written_volumes() || self.unfinished_update().is_some())
@@ -356,19 +362,20 @@ impl Service {
         self.spec.schedule.is_some() && self.runs.find(RunState::Running).is_none()
     }
 
-    /// The versions of its spec that it keeps, oldest first. The last is the current one.
+    /// Returns the retained versions of the service's spec, oldest first. The last is the current
+    /// version.
     pub fn versions(&self) -> impl Iterator<Item = SpecVersion> {
         self.history.earlier.iter().cloned().chain([self.current_version()])
     }
 
-    /// The version with this user-visible number. If the history has the number several times, as
-    /// after a rollback, this is the newest of those entries.
+    /// Returns the version with this user-visible number. If several history entries have the
+    /// number, as after a rollback, the newest is returned.
     pub fn version_shown_as(&self, number: u64) -> Option<SpecVersion> {
         self.versions().filter(|version| version.shown_number() == number).last()
     }
 
-    /// Replaces the spec and returns the old one. The history records whether the old spec has
-    /// `failed`.
+    /// Replaces the spec and returns the old spec. If `failed` is true, the history marks the old
+    /// spec as failed.
     ///
     /// Returning to an earlier image counts as rolling back the current image, whichever command
     /// made the change.
@@ -408,8 +415,8 @@ impl Service {
         self.unfinished_update().and(self.history.last_completed()).map(|version| &*version.spec)
     }
 
-    /// The spec that a failed update returns to. That is the previous one, unless the service has
-    /// changed again since the update began.
+    /// Returns the spec that a failed update rolls back to. That is the previous spec or, if the
+    /// service was changed again during the update, the last spec that reached every task.
     pub fn fallback_spec(&self) -> Option<ServiceSpec> {
         let previous = self.previous_spec.as_deref();
         match self.last_good_spec() {

@@ -24,9 +24,9 @@ const CLOSE: &str = "}}";
 /// The maximum total bytes of the values that one task's placeholders expand to: 1 MiB.
 pub const VALUES_BYTES_MAX: usize = 1 << 20;
 
-/// The size limit in [`for_node`], which the store runs when it applies an entry. No 1 MiB spec
-/// reaches the limit with host names of ordinary length, so managers that lack the limit get the
-/// same result.
+/// The size limit in [`for_node`], which the store calls when it applies a Raft entry. With host
+/// names of ordinary length, even a 1 MiB spec stays below the limit, so managers that don't
+/// enforce it compute the same result.
 const NODE_VALUES_BYTES_MAX: usize = 4 << 20;
 
 /// The length assumed for a node's values before the node is known. It is the maximum length of a
@@ -40,12 +40,13 @@ const SLOT_BYTES: usize = 6;
 /// passed on and written.
 const FILE_BUDGET_BYTES: usize = 4 * TASK_FILES_BYTES_MAX;
 
-/// The budget of a template in a spec, on top of [`TEXT_BUDGET_FACTOR`] times its text and the
-/// labels that it can read.
+/// The base budget for a template in a spec. [`TEXT_BUDGET_FACTOR`] times the size of the template
+/// and of the labels that it can read is added to this.
 const TEXT_BUDGET_BYTES: usize = 8 << 10;
 const TEXT_BUDGET_FACTOR: usize = 8;
 
-/// The functions that a templated file has beyond those of a spec.
+/// The additional functions that templated secrets and configs can call, but templates in a spec
+/// can't.
 const FILE_FUNCTIONS: [&str; 3] = ["env", "secret", "config"];
 
 type Values<'a> = dyn Fn(Placeholder<'_>) -> Option<String> + 'a;
@@ -97,8 +98,8 @@ pub enum TemplateError {
     #[error("{unknown} ({why})")]
     NoTemplate { unknown: UnknownPlaceholder, why: Box<Self> },
     #[error(
-        "a field of .Node can only stand alone, as in {{{{.Node.Hostname}}}}: use a templated config \
-         for conditions and functions"
+        "a .Node field can only be used on its own, as in {{{{.Node.Hostname}}}}: use a templated \
+         config for conditions and functions"
     )]
     NodeInExpression,
     #[error("`{key}` of a volume is not a valid template")]
@@ -109,13 +110,13 @@ pub enum TemplateError {
     )]
     SharedVolumeOption { key: String },
     #[error(
-        "the volume of a replica can't depend on .Node, because it decides where the \
-         replica runs: use .Task.Slot, or `--mode global`"
+        "the volume of a replica can't depend on .Node, because the volume determines which node \
+         the replica runs on: use .Task.Slot, or `--mode global`"
     )]
     VolumeOfNode,
     #[error(
-        "`{name}` gives no name of a volume: set the labels that it names, and use no placeholder in \
-         their values"
+        "`{name}` does not expand to a valid volume name: set the labels that it refers to, and \
+         use no placeholder in their values"
     )]
     VolumeName { name: String },
 }
@@ -129,15 +130,15 @@ impl fmt::Display for TooLarge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "a template fails, or its placeholders expand to more than {VALUES_BYTES_MAX} bytes: \
-             shorten the labels that they name, or move large values into a config"
+            "a template failed, or its placeholders expand to more than {VALUES_BYTES_MAX} bytes: \
+             shorten the labels that they refer to, or move large values into a config"
         )
     }
 }
 
 impl std::error::Error for TooLarge {}
 
-/// A placeholder that nothing is known for.
+/// The error for a placeholder that is not recognized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownPlaceholder(String);
 
@@ -180,7 +181,7 @@ impl<'a> Placeholder<'a> {
         })
     }
 
-    /// The value, unless it depends on the node.
+    /// Returns the placeholder's value for this task, or `None` if the value depends on the node.
     pub fn of_task(self, service: &Service, task: &Task) -> Option<String> {
         Some(match self {
             Self::ServiceId => service.id.to_string(),
@@ -195,7 +196,8 @@ impl<'a> Placeholder<'a> {
         })
     }
 
-    /// The value, if it depends on the node.
+    /// Returns the placeholder's value for this node, or `None` if the placeholder is not about the
+    /// node.
     pub fn of_node(self, node: &Node) -> Option<String> {
         let described = |text: fn(&crate::NodeDescription) -> &String| {
             Some(node.description.as_ref().map(text).cloned().unwrap_or_default())
@@ -227,7 +229,7 @@ impl<'a> Placeholder<'a> {
         "1".repeat(bytes)
     }
 
-    /// Known only once the task has a node.
+    /// Whether the placeholder's value is known only once the task is assigned to a node.
     pub const fn is_of_node(self) -> bool {
         matches!(self, Self::NodeId | Self::NodeHostname | Self::NodeOs | Self::NodeArchitecture)
     }
@@ -253,15 +255,15 @@ fn pieces(text: &str) -> Result<Vec<Piece<'_>>, UnknownPlaceholder> {
 
 type Piece<'a> = (&'a str, Option<(Placeholder<'a>, &'a str)>);
 
-/// The bytes that values may still add to one spec.
+/// The remaining number of bytes that placeholder values may add to one spec.
 struct Budget(usize);
 
 impl Budget {
     /// Runs a text that has template logic beyond simple placeholders. `.Node` placeholders are
     /// left in place for [`for_node`].
     ///
-    /// The budget is charged the most that the text could add, so [`added_bytes`] is a valid limit
-    /// whichever branch a task takes.
+    /// The budget is charged the maximum size that the text could expand to, so [`added_bytes`] is
+    /// an upper bound whichever template branch a task takes.
     fn run(
         &mut self,
         text: &str,
@@ -281,8 +283,8 @@ impl Budget {
     }
 
     /// Replaces the placeholders for which `value` returns a value. A text with template logic
-    /// beyond simple placeholders is run if `labels` is given. Otherwise that text is left
-    /// unchanged, because it is the output of an earlier round.
+    /// beyond simple placeholders is run as a Go template if `labels` is given. Without `labels`,
+    /// such a text is left unchanged, because it is the output of an earlier expansion pass.
     fn fill<'a>(
         &mut self,
         texts: impl Iterator<Item = &'a mut String>,
@@ -340,8 +342,8 @@ pub fn remade(
     Ok(Some(made))
 }
 
-/// Fills in the values that are known once a task has its node; `None`: there is nothing to fill
-/// in.
+/// Expands the placeholders whose values are known once a task is assigned to a node. Returns
+/// `None` if there is nothing to expand.
 ///
 /// # Errors
 /// The values have more than 4 MiB.
@@ -354,8 +356,8 @@ pub fn for_node(spec: &ContainerSpec, node: &Node) -> Result<Option<ContainerSpe
     Ok(Some(made))
 }
 
-/// The maximum number of bytes that [`remade`] and [`for_node`] add to a task of `spec`; `None`: it
-/// has no placeholders.
+/// Returns the maximum number of bytes that [`remade`] and [`for_node`] add to a task of `spec`, or
+/// `None` if `spec` has no placeholders.
 ///
 /// # Errors
 /// The added bytes would exceed [`VALUES_BYTES_MAX`].
@@ -382,8 +384,8 @@ pub fn check_file(data: &[u8]) -> Result<(), TemplateFailure> {
     Program::parse(data, &FILE_FUNCTIONS).map(drop)
 }
 
-/// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are
-/// those of the service.
+/// Renders the data of a secret or config as a Go template with Swarm's functions. `labels` are the
+/// service's labels.
 ///
 /// The cost of the run in bytes is added to `spent`, even if the run fails. It covers the template,
 /// its steps, its values and its result.
@@ -422,7 +424,8 @@ fn labels_bytes(labels: &Labels) -> usize {
     labels.iter().map(|(key, value)| size_of::<Value>() + key.len() + value.len()).sum()
 }
 
-/// The data that a Go template sees as `.`. `value` gets each placeholder with its name.
+/// Builds the data that a Go template sees as `.`. `value` is called with each placeholder and its
+/// name.
 fn fields(labels: &Labels, value: &dyn Fn(&str, Placeholder<'_>) -> Option<String>) -> Value {
     fn object<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
         Value::Map(std::sync::Arc::new(fields.into_iter().map(|(k, v)| (k.into(), v)).collect()))
@@ -440,8 +443,8 @@ fn fields(labels: &Labels, value: &dyn Fn(&str, Placeholder<'_>) -> Option<Strin
     ])
 }
 
-/// Returns `text` with its braces escaped if it must be a template for another program, that is, if
-/// it is not valid here and refers to none of `.Service`, `.Node` and `.Task`.
+/// Returns `text` with its braces escaped if it is evidently a template for another program: it is
+/// not a valid Shoal template, and it refers to none of `.Service`, `.Node` and `.Task`.
 pub fn escape_foreign(text: &str) -> Option<String> {
     let is_foreign = text.contains(OPEN)
         && ![".Service", ".Node", ".Task"].iter().any(|own| text.contains(own))
@@ -449,7 +452,8 @@ pub fn escape_foreign(text: &str) -> Option<String> {
     is_foreign.then(|| text.replace(OPEN, r#"{{"{{"}}"#))
 }
 
-/// The container with an example for each placeholder, for validating the expanded texts.
+/// Returns the container spec with an example value in place of each placeholder, so that the
+/// expanded texts can be validated.
 ///
 /// # Errors
 /// Describes the first text that is not a valid template, or that uses `.Node` where it is not
@@ -561,7 +565,8 @@ fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
     Err(TemplateError::NodeInExpression)
 }
 
-/// An option may hold a password, so an error quotes only its key.
+/// Validates the templates in a volume mount. A volume option may contain a password, so an error
+/// includes only the option's key.
 fn check_volume(mount: &Mount, is_global: bool) -> Result<(), TemplateError> {
     let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
     // How many distinct volumes a text implies: one in total, one per slot, or one per task.
@@ -602,9 +607,9 @@ fn has_placeholders(spec: &ContainerSpec) -> bool {
     texts(spec).chain(volume_settings(spec)).any(|text| text.contains(OPEN))
 }
 
-/// The values of the volumes' options and labels, and their names if requested. [`for_node`] does
-/// not expand options and labels, because the store runs it when applying entries, so its behaviour
-/// can't change.
+/// Returns the values of the volumes' options and labels, and also the volumes' names if
+/// `with_names` is set. [`for_node`] does not expand options and labels: the store calls it when
+/// applying Raft entries, so its behaviour must not change.
 fn volume_texts_mut(
     spec: &mut ContainerSpec,
     with_names: bool,
@@ -627,7 +632,7 @@ fn volume_settings(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
     each.flatten()
 }
 
-/// The texts in which placeholders may be.
+/// Returns the strings of the spec that may contain placeholders.
 fn texts(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
     let sources = spec.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Bind { source, .. } => Some(source),
@@ -721,7 +726,7 @@ mod tests {
         assert_eq!(expand(choice).unwrap(), "A={{.Node.ID}}");
         assert_eq!(expand(&escape_foreign("A={{.Mine}}").unwrap()).unwrap(), "A={{.Mine}}");
         assert_eq!(escape_foreign(r#"A={{"{{"}}"#).or(escape_foreign("{{.Task.Slots}}")), None);
-        assert!(expand(r#"A={{if eq .Node.ID "a"}}{{end}}"#).unwrap_err().contains("stand alone"));
+        assert!(expand(r#"A={{if eq .Node.ID "a"}}{{end}}"#).unwrap_err().contains("on its own"));
         assert!(expand(r#"A={{if eq .Task.Slot "3"}}{{range 9999}}x{{end}}{{end}}"#).is_err());
         let mut spec = ServiceSpec::default();
         spec.task.container.env = vec!["A={{slice .Task.Slot 0 2}}".to_owned()];

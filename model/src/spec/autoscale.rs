@@ -1,11 +1,11 @@
-//! The settings of autoscaling. [`crate::service::automation`] has the rules that need the rest of
-//! a spec.
+//! Autoscaling settings. The rules that also depend on the rest of the spec are in
+//! [`crate::service::automation`].
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The range and the targets of an autoscaled service. The count itself stays in
-/// [`crate::ServiceSpec::mode`].
+/// The replica range and the usage targets of an autoscaled service. The current replica count is
+/// stored in [`crate::ServiceSpec::mode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Autoscale {
     /// At least 1.
@@ -24,13 +24,13 @@ pub struct Autoscale {
 }
 
 impl Autoscale {
-    /// The count in the range that is closest to `replicas`. Unlike `clamp`, it accepts a range
-    /// that is not valid.
+    /// Returns the count in the range that is closest to `replicas`. Unlike `clamp`, this does not
+    /// panic on an invalid range.
     pub fn nearest(&self, replicas: u64) -> u64 {
         replicas.max(self.min).min(self.max)
     }
 
-    /// The target for the CPU that is in force.
+    /// Returns the effective CPU usage target, if any.
     pub fn cpu_target(&self) -> Option<u8> {
         self.cpu_percent.or(self.memory_percent.is_none().then_some(70))
     }
@@ -41,8 +41,8 @@ impl Autoscale {
         Duration::from_millis(self.down_delay_ms.unwrap_or(300_000))
     }
 
-    /// How long a task must have served before its use counts, because many programs are busy while
-    /// they start.
+    /// The warm-up time: how long a task must have served before its resource usage is considered,
+    /// because many programs are busy while they start.
     pub fn warm_up(&self) -> Duration {
         Duration::from_millis(self.warm_up_ms.unwrap_or(30_000))
     }

@@ -14,7 +14,7 @@ const SIGNALS: [&str; 31] = [
     "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
 ];
 
-/// First and last real-time signal as programs see them.
+/// The first and last real-time signal numbers, as programs see them.
 const RTMIN: i32 = 34;
 const RTMAX: i32 = 64;
 
@@ -87,7 +87,7 @@ pub const ULIMITS: [&str; 16] = [
     "stack",
 ];
 
-/// Why a setting is refused. The caller names the field.
+/// Why a container setting is invalid. The caller adds the field's name to the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     #[error("`{}` is not a valid signal: use a name such as SIGTERM or a number from 1 to {RTMAX}", .0.escape_debug())]
@@ -183,7 +183,8 @@ pub enum SysctlNamespace {
 }
 
 impl SysctlNamespace {
-    /// Classifies the file that [`sysctl_path`] names.
+    /// Returns the namespace that the sysctl `key` belongs to, based on the file that
+    /// [`sysctl_path`] returns for it.
     ///
     /// # Errors
     /// The key is malformed, or would change the whole host.
@@ -205,7 +206,8 @@ pub fn sysctl_path(key: &str) -> Result<String, SettingError> {
     if key.split(['.', '/']).any(str::is_empty) || key.contains('\0') {
         return Err(SettingError::SysctlKey(key.to_owned()));
     }
-    // As in sysctl(8): if a slash comes first, dots are part of interface names.
+    // As in sysctl(8): if the first separator is a slash, dots are not separators, but part of
+    // interface names.
     Ok(match key.matches(['.', '/']).next() {
         Some("/") => key.to_owned(),
         _ => key.replace('.', "/"),

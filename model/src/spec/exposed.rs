@@ -1,5 +1,5 @@
-//! The ports that a container declares. They open nothing: a proxy that reads Docker's API learns
-//! from them where the container listens.
+//! The ports that a container exposes. Exposing a port does not publish it. It only tells a proxy
+//! that reads Docker's API which ports the container listens on.
 
 use crate::primitives::protocol::Protocol;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub struct ExposedPorts {
 }
 
 impl ExposedPorts {
-    /// What [`Self::parse`] takes, for messages.
+    /// The syntax that [`Self::parse`] accepts, for use in messages.
     pub const FORM: &str = "PORT[-PORT][/udp]";
 
     /// `None` if the text does not have the [form](Self::FORM).

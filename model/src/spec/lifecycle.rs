@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum length of [`crate::TaskStatus::anonymous_volumes`].
 pub const ANONYMOUS_VOLUMES_MAX: usize = 8;
 
-/// The longest label of a name in DNS.
+/// The maximum length of a DNS label.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
 /// The lifecycle rules for a service's containers.
@@ -17,8 +17,9 @@ pub enum Lifecycle {
     /// Each container starts afresh, and gets connections only once it is ready.
     #[default]
     Swarm,
-    /// The host name and the anonymous volumes belong to the slot. The service's name works before
-    /// a task is ready, and a slow start is no failure.
+    /// The host name and the anonymous volumes belong to the slot, and so outlive a task. The
+    /// service's name resolves before a task is ready, and a slow start does not count as a
+    /// failure.
     Compose,
 }
 
@@ -29,12 +30,12 @@ pub struct TaskTerms {
     /// The slot's earlier task whose anonymous volumes this task inherits, provided that the
     /// earlier task ended on the same node.
     pub inherits_from: Option<TaskId>,
-    /// If the program exits with 0 on its own, its node does not restart it. The leader then
-    /// decides whether the service is a job.
+    /// Whether the node leaves the container stopped if its program exits with 0 on its own. The
+    /// leader then decides whether the service is a job.
     pub may_complete: bool,
-    /// Other services are updated once this task is ready, and may exit if they can't reach it. So
-    /// if the task has no health check of its own, it is first given some time to start listening
-    /// on a port.
+    /// Whether other services are updated as soon as this task is ready. Those services may exit if
+    /// they can't reach the task, so a task without its own health check is first given some time
+    /// to start listening on a port.
     pub is_awaited: bool,
     /// The services that the task's service depended on, directly or transitively, when the task
     /// was created. At shutdown, their containers stop after this task's.
@@ -58,7 +59,7 @@ pub enum StartGrace {
 pub struct AnonymousVolume {
     /// The absolute path in the container.
     pub target: String,
-    /// Its name on the node: hexadecimal digits.
+    /// The volume's name on the node, which consists of hexadecimal digits.
     pub name: String,
     /// A program has written a file to the volume.
     pub has_data: bool,

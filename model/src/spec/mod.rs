@@ -1,8 +1,8 @@
-//! User declarations: services and the tasks they are made of. Specs are written by users; we only
-//! pin the revisions of their secrets.
+//! The specs of services and their tasks. Users write these specs; Shoal only pins the revisions of
+//! their secrets.
 //!
-//! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in
-//! nanoseconds, as there.
+//! These types mirror Docker's `ServiceSpec` (Engine API 1.51) field by field. Durations are in
+//! nanoseconds, as in that API.
 
 pub(crate) mod autoscale;
 pub mod container;
@@ -49,7 +49,7 @@ pub struct ServiceSpec {
     /// How a rollback is rolled out.
     pub rollback: UpdateConfig,
     pub endpoint: EndpointSpec,
-    /// How a node treats the tasks when it loses the managers. See
+    /// What a node does with the service's tasks when it loses contact with the managers. See
     /// [`Self::effective_on_partition`].
     pub on_partition: Option<OnPartition>,
     /// How long a node may be unreachable before this service's tasks are replaced, in
@@ -74,30 +74,31 @@ pub struct ServiceSpec {
     pub job: Option<Job>,
     /// The job runs at these times, and not when it is created or changed.
     pub schedule: Option<Schedule>,
-    /// An update that makes no progress for this long has failed. `None`: the default; zero: no
-    /// deadline.
+    /// The progress deadline: an update that makes no progress for this long has failed. `None`
+    /// means the default, and zero means no deadline.
     pub update_deadline_ms: Option<u64>,
-    /// Failing requests to the service's routes neither roll an update back nor abort a canary.
+    /// If set, failed requests to the service's routes neither roll back an update nor abort a
+    /// canary.
     #[serde(default, with = "crate::codec::Setting::<9, 260>")]
     pub ignores_requests: bool,
     /// A canary is promoted automatically once it has served for this many milliseconds, if it has
     /// had enough requests and did no worse than the stable version.
     #[serde(default, with = "crate::codec::Setting::<9, 261>")]
     pub promote_after_ms: Option<u64>,
-    /// The service becomes a job if its program exits with 0 during its stack's first deployment of
-    /// it.
+    /// If set, the service becomes a job if its program exits with 0 during the stack deployment
+    /// that first deploys it.
     #[serde(default, with = "crate::codec::Setting::<10, 100>")]
     pub may_be_job: bool,
-    /// The leader chooses the replicas of [`Self::mode`].
+    /// The autoscaling settings. If set, the leader chooses the replica count in [`Self::mode`].
     pub autoscale: Option<crate::spec::autoscale::Autoscale>,
     /// The interval, in seconds, at which the image's tag is checked. A new digest starts an
     /// update.
     pub follow_image_s: Option<u32>,
     pub omitted: OmittedSections,
-    /// Sorted by key. The store adds the routes defined by Traefik labels.
+    /// The service's routes, sorted by key. The store adds the routes defined by Traefik labels.
     pub routes: Vec<crate::route::RouteSpec>,
-    /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them
-    /// replaces no task.
+    /// Settings for the volumes that the service's tasks mount, keyed by the volume name in the
+    /// mount. Changing these settings replaces no task.
     pub volumes: std::collections::BTreeMap<String, crate::storage::policy::VolumePolicy>,
     /// The connection draining timeout: how long a stopping task may take to finish its routes'
     /// requests. See [`crate::Service::drain_timeout`].
@@ -132,7 +133,7 @@ pub enum ServiceMode {
         /// Wanted number of running tasks.
         replicas: u64,
     },
-    /// One task on every node that fits.
+    /// One task on every eligible node.
     Global,
 }
 
@@ -162,28 +163,31 @@ pub struct TaskSpec {
     pub placement: Placement,
     /// Log driver and options; `None`: the node's default (`json-file`).
     pub log_driver: Option<LogDriver>,
-    /// Raised by `--force`: a new number replaces every task, which for a job means a new run.
+    /// Incremented by `--force`. A new value replaces every task, which for a job starts a new run.
     pub force_update: u64,
     #[serde(default, with = "crate::codec::Setting::<10, 101>")]
     pub lifecycle: crate::spec::lifecycle::Lifecycle,
     /// The multi-host networks that the task's container joins. Empty means the node's default
     /// bridge.
     pub networks: Vec<NetworkAttachment>,
-    /// A network of its node, in place of [`Self::networks`].
+    /// A node's own network that the container joins instead of [`Self::networks`].
     pub node_network: Option<NodeNetwork>,
-    /// Docker's `DriverOpts`, for those of [`Self::networks`] that have some.
+    /// Docker's `DriverOpts`, for each network in [`Self::networks`] that has driver options.
     pub network_options: BTreeMap<NetworkId, Labels>,
-    /// Networks of the cluster that each node has its own instance of.
+    /// The node-local networks that the container joins. They are defined cluster-wide, but each
+    /// node has a separate instance.
     pub local_networks: Vec<crate::network::LocalAttachment>,
     /// The units of its node's generic resources that the task reserves, by kind. `KIND=NAME`
     /// reserves that specific unit.
     pub generic_resources: BTreeMap<String, u64>,
-    /// Decides whether the task is in rotation, in place of the health check.
+    /// The readiness probe. If set, it decides instead of the health check whether the task is in
+    /// load-balancer rotation.
     pub readiness: Option<Probe>,
-    /// Decides whether its container is restarted, in place of the health check.
+    /// The liveness probe. If set, it decides instead of the health check whether the task's
+    /// container is restarted.
     pub liveness: Option<Probe>,
-    /// The rules of the task's binds, by the target of the mount. A rule without a bind at that
-    /// target has no effect.
+    /// The placement rules for the task's bind mounts, keyed by mount target. A rule has no effect
+    /// if no bind mount has that target.
     #[serde(default, with = "crate::codec::Setting::<10, 40>")]
     pub binds: BTreeMap<String, BindRule>,
 }
@@ -222,7 +226,7 @@ pub struct ContainerSpec {
     pub args: Vec<String>,
     /// Host name; empty: the container's short id.
     pub hostname: String,
-    /// `KEY=value`, added to the image's.
+    /// Environment variables as `KEY=value`, added to the image's variables.
     pub env: Vec<String>,
     /// Working directory; empty: the image's.
     pub dir: String,
@@ -236,7 +240,8 @@ pub struct ContainerSpec {
     pub open_stdin: bool,
     pub read_only: bool,
     pub mounts: Vec<Mount>,
-    /// Signal that asks it to stop, `SIGTERM` when empty and the image sets none.
+    /// The signal that stops the container. If this is empty and the image sets no stop signal,
+    /// `SIGTERM` is used.
     pub stop_signal: String,
     /// Nanoseconds between the stop signal and SIGKILL; `None`: 10 s.
     pub stop_grace_period_ns: Option<u64>,
@@ -245,7 +250,7 @@ pub struct ContainerSpec {
     /// Lines for /etc/hosts, `IP name…`, as Docker's API has them.
     pub hosts: Vec<String>,
     pub dns: DnsConfig,
-    /// Kernel settings of its namespaces.
+    /// The sysctls to set in the container's namespaces.
     pub sysctls: BTreeMap<String, String>,
     /// Added capabilities, `CAP_…` or `ALL`.
     pub cap_add: Vec<String>,
@@ -325,7 +330,7 @@ pub enum MountKind {
         /// Driver; empty: `local`.
         driver: String,
         options: BTreeMap<String, String>,
-        /// Labels of the volume when it is made.
+        /// The labels that the volume gets when it is created.
         labels: Labels,
         /// Do not copy the image's content into an empty volume.
         no_copy: bool,
@@ -361,7 +366,7 @@ pub struct Healthcheck {
 )]
 pub enum RestartCondition {
     None,
-    /// When the exit code is not zero, or it is unhealthy.
+    /// Restart if the container exits with a non-zero code or is unhealthy.
     OnFailure,
     #[default]
     Any,
@@ -383,9 +388,9 @@ pub struct RestartPolicy {
 /// Where a task may run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Placement {
-    /// `node.labels.zone == a`, all must hold.
+    /// Constraints such as `node.labels.zone == a`. A node must satisfy all of them.
     pub constraints: Vec<String>,
-    /// Label paths to spread over, outermost first: `node.labels.zone`.
+    /// The labels over which tasks are spread, such as `node.labels.zone`, in order of precedence.
     pub spread: Vec<String>,
     /// Maximum number of tasks of the service on one node; zero: no limit.
     pub max_replicas_per_node: u64,
@@ -398,7 +403,8 @@ pub struct Placement {
 pub struct Platform {
     /// `linux`.
     pub os: String,
-    /// `amd64`, `arm64`. Outside of placements also with a variant: `arm/v6`.
+    /// The architecture, such as `amd64` or `arm64`. Except in a placement, it may include a
+    /// variant, as in `arm/v6`.
     pub architecture: String,
 }
 
@@ -411,7 +417,7 @@ pub struct LogDriver {
     pub options: BTreeMap<String, String>,
 }
 
-/// Whether the old task or the new one goes first.
+/// Whether an update stops the old task first or starts the new task first.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -439,7 +445,7 @@ pub enum FailureAction {
 /// How a change is rolled out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateConfig {
-    /// Slots at a time; zero: all.
+    /// The number of slots that are updated at a time. Zero means all at once.
     pub parallelism: u64,
     /// Nanoseconds between two batches.
     pub delay_ns: u64,
@@ -451,12 +457,12 @@ pub struct UpdateConfig {
     pub max_failure_permille: u32,
     /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
-    /// Whether the user has explicitly set `stop-first`. If not, that order means that the
-    /// [default](crate::spec::route_defaults) applies.
+    /// Whether the user has explicitly set the order to `stop-first`. If not, a stored `stop-first`
+    /// stands for "unset", and the [default](crate::spec::route_defaults) applies.
     #[serde(default, with = "crate::codec::Added::<9, 220>")]
     pub states_stop_first: bool,
-    /// Whether the user has explicitly set `pause`. If not, that action means that the default
-    /// applies.
+    /// Whether the user has explicitly set the failure action to `pause`. If not, a stored `pause`
+    /// stands for "unset", and the default applies.
     #[serde(default, with = "crate::codec::Added::<9, 221>")]
     pub states_pause: bool,
 }
@@ -464,8 +470,8 @@ pub struct UpdateConfig {
 /// Docker's default monitor window.
 const MONITOR_DEFAULT_NS: u64 = 5_000_000_000;
 
-/// The default time that a new task must serve before the update relies on it. It is long enough
-/// for a program to fail on its configuration, and short enough to wait for in every batch.
+/// The default minimum healthy time of a new task. It is long enough for a misconfigured program to
+/// fail, and short enough to wait for in every batch.
 const MIN_HEALTHY_DEFAULT_NS: u64 = 2_000_000_000;
 
 impl UpdateConfig {
@@ -480,14 +486,15 @@ impl UpdateConfig {
         is_stated.then_some(self.failure_action)
     }
 
-    /// The same settings as 0.1.0 stores them, which can't tell an explicit `stop-first` or `pause`
-    /// from an unset field.
+    /// Returns these settings as version 0.1.0 stores them. That version can't distinguish an
+    /// explicit `stop-first` or `pause` from an unset field.
     #[must_use]
     pub const fn unstated(self) -> Self {
         Self { states_stop_first: false, states_pause: false, ..self }
     }
 
-    /// How long a new task must serve before its exit no longer fails the update.
+    /// Returns the monitor window: if a new task exits before it has served this long, the update
+    /// fails.
     pub const fn window_ns(&self) -> u64 {
         if self.monitor_ns == 0 { MONITOR_DEFAULT_NS } else { self.monitor_ns }
     }
@@ -535,9 +542,9 @@ pub struct PortConfig {
     /// Port on the host; zero: a free one.
     pub published: u16,
     pub mode: PublishMode,
-    /// Addresses of the nodes that it is published on; empty: all of them.
+    /// The node addresses on which the port is published. Empty means all addresses.
     pub addrs: Vec<IpNet>,
-    /// Clients that may connect; empty: all of them.
+    /// The client addresses that may connect. Empty means all clients.
     pub allow: Vec<IpNet>,
 }
 
@@ -546,8 +553,8 @@ pub struct PortConfig {
 pub struct EndpointSpec {
     pub mode: EndpointMode,
     pub ports: Vec<PortConfig>,
-    /// Connections of one client go to one task until it has been idle for this many
-    /// seconds; `None`: each connection goes to any task.
+    /// Session affinity: a client's connections go to the same task until the client has been idle
+    /// for this many seconds. With `None`, each connection may go to any task.
     pub sticky_s: Option<u32>,
 }
 
@@ -587,11 +594,11 @@ impl RestartPolicy {
             [self.delay_ns, self.window_ns].map(|ns| Duration::from_nanos(ns.unwrap_or(0)));
         let needed = delay.saturating_mul(u32::try_from(attempts).unwrap_or(u32::MAX));
         let why = if attempts > counted as u64 {
-            format!("at most {counted} are counted")
+            format!("at most {counted} restarts are counted")
         } else if !window.is_zero() && needed >= window {
             format!(
-                "with a delay of {delay:?} they take {needed:?}, but only those within the window \
-                 of {window:?} count"
+                "with a delay of {delay:?} the restarts take {needed:?}, but only those within \
+                 the window of {window:?} count"
             )
         } else {
             return None;
@@ -632,13 +639,14 @@ impl TaskSpec {
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
     }
 
-    /// Whether the mount is a bind whose rule says that it holds no data, as a socket does.
+    /// Whether the mount is a bind mount whose rule declares that it contains no data, as for a
+    /// socket.
     pub fn binds_no_data(&self, mount: &Mount) -> bool {
         matches!(mount.kind, MountKind::Bind { .. })
             && self.binds.get(&mount.target).is_some_and(|rule| rule.data == BindData::None)
     }
 
-    /// Its binds, each with its rule.
+    /// Returns the task's bind mounts, each with its rule.
     pub fn host_binds(&self) -> impl Iterator<Item = HostBind<'_>> {
         self.container.mounts.iter().filter_map(|mount| {
             let MountKind::Bind { source, .. } = &mount.kind else { return None };
@@ -658,7 +666,7 @@ impl TaskSpec {
         self.host_binds().filter(|bind| bind.data() == Some(BindData::One)).map(|bind| bind.source)
     }
 
-    /// The probes that it has.
+    /// Returns the task's readiness and liveness probes, if set.
     pub fn probes(&self) -> impl Iterator<Item = (ProbeKind, &Probe)> {
         let both = [(ProbeKind::Readiness, &self.readiness), (ProbeKind::Liveness, &self.liveness)];
         both.into_iter().filter_map(|(kind, probe)| Some((kind, probe.as_ref()?)))
@@ -670,14 +678,14 @@ impl TaskSpec {
         mounts.find(|mount| matches!(&mount.kind, MountKind::Volume { name, .. } if name == volume))
     }
 
-    /// Whether it has a mount of this volume that is not read-only.
+    /// Whether the task mounts this volume for writing.
     pub fn writes(&self, volume: &str) -> bool {
         let mut writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
         writable
             .any(|mount| matches!(&mount.kind, MountKind::Volume { name, .. } if name == volume))
     }
 
-    /// Names of the named volumes that it mounts, in order of appearance.
+    /// Returns the names of the named volumes that the task mounts, in order of appearance.
     pub fn named_volumes(&self) -> impl Iterator<Item = &str> {
         self.container.mounts.iter().filter_map(|mount| match &mount.kind {
             MountKind::Volume { name, .. } if !name.is_empty() => Some(name.as_str()),
@@ -687,7 +695,7 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// The mode in Docker's words.
+    /// Returns Docker's name for the service's mode.
     pub const fn mode_name(&self) -> &'static str {
         match (&self.mode, self.job) {
             (ServiceMode::Replicated { .. }, None) => "replicated",
@@ -728,15 +736,15 @@ impl ServiceSpec {
         let reasons = [
             (self.job.is_some(), "it is a job"),
             (self.mode == ServiceMode::Global, "it is a global service"),
-            (task.has_local_files(), "its tasks have volumes, or write to their nodes"),
+            (task.has_local_files(), "its tasks have volumes or writable bind mounts"),
             (
                 self.together == crate::spec::placement::Together::Stack,
                 "its stack runs on one node",
             ),
-            (is_local, "its tasks are reached through their own nodes"),
+            (is_local, "its tasks use host ports or node-local networks"),
             (
                 self.effective_on_partition() == OnPartition::Stop,
-                "with `--on-partition stop` a slot never runs twice",
+                "`--on-partition stop` does not allow two tasks in one slot at the same time",
             ),
             (task.restart.condition == RestartCondition::None, "its tasks are never restarted"),
         ];

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The rarer options of a mount.
+/// The less common options of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountOptions {
@@ -13,11 +13,11 @@ pub struct MountOptions {
     pub create_source: bool,
     /// The options of a tmpfs, such as `exec` or `uid=1`. See [`is_tmpfs_flag`].
     pub tmpfs_flags: Vec<String>,
-    /// A hint for other systems than Linux.
+    /// Docker's mount consistency hint, which matters only on systems other than Linux.
     pub consistency: String,
 }
 
-/// Whether `text` is an option of mount(8) for a tmpfs that a mount may have.
+/// Whether `text` is one of the mount(8) options that are allowed for a tmpfs mount.
 pub fn is_tmpfs_flag(text: &str) -> bool {
     const SWITCHES: [&str; 7] =
         ["exec", "suid", "dev", "atime", "diratime", "relatime", "strictatime"];
@@ -45,13 +45,13 @@ pub enum Submounts {
     ReadOnly,
 }
 
-/// The files of another image in a task's container.
+/// A mount of another image's files into a task's container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ImageMount {
     pub image: String,
     pub target: String,
-    /// The flag as the user gave it. Only [uploaded bind mounts](crate::storage::uploaded_mount)
-    /// are ever writable.
+    /// The read-only flag as the user specified it. Regardless of this flag, only [uploaded bind
+    /// mounts](crate::storage::uploaded_mount) are ever writable.
     pub read_only: bool,
     /// The part of the image that is mounted; empty: all of it.
     pub subpath: String,

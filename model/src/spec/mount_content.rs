@@ -15,16 +15,17 @@ pub enum MountContent {
     },
     /// A path of the node.
     HostPath {
-        /// Its name ends with `.sock`.
+        /// Whether the path ends with `.sock`.
         is_socket: bool,
-        /// Its [rule](crate::storage::host_path::BindData) says that it holds no data.
+        /// Whether the bind mount's [rule](crate::storage::host_path::BindData) declares that the
+        /// path contains no data.
         is_declared_empty: bool,
     },
     Tmpfs,
 }
 
 impl TaskSpec {
-    /// Classifies one of its mounts.
+    /// Classifies the storage behind one of the task's mounts.
     pub fn content_of(&self, mount: &Mount) -> MountContent {
         match &mount.kind {
             MountKind::Volume { name, options, .. } if name.is_empty() => {
@@ -39,14 +40,15 @@ impl TaskSpec {
         }
     }
 
-    /// The contents of the mounts that it may write.
+    /// Returns the kind of storage behind each of the task's writable mounts.
     pub fn writable_contents(&self) -> impl Iterator<Item = MountContent> {
         let writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
         writable.map(|mount| self.content_of(mount))
     }
 
     /// Whether the task can change files that outlive it, in a named volume or on the host. A
-    /// socket without a rule counts, because the task may control its node through it.
+    /// bind-mounted socket without a bind rule counts too, because the task may control its node
+    /// through the socket.
     pub fn writes_data(&self) -> bool {
         self.writable_contents().any(|content| match content {
             MountContent::NamedVolume => true,
@@ -78,8 +80,9 @@ impl TaskSpec {
         })
     }
 
-    /// Whether a one-off task reaches the service's data through `mount`. A named volume counts
-    /// even if it is read-only, and a path even if its rule says that it holds no data.
+    /// Whether a one-off task can access the service's data through `mount`. This is true for a
+    /// named volume even if it is read-only, and for a host path even if its rule declares that it
+    /// contains no data.
     pub fn exposes_data(&self, mount: &Mount) -> bool {
         match self.content_of(mount) {
             MountContent::NamedVolume => true,
@@ -96,7 +99,9 @@ mod tests {
 
     #[test]
     fn each_rule_counts_its_own_kinds_of_mounts() {
-        // The letters: writes data, has local files, leaves data, exposes data, is a written path.
+        // `expected` has one letter for each predicate that is true, and `.` otherwise: `w` writes
+        // data, `l` has local files, `n` leaves data to the next version, `e` exposes data, `p`
+        // writes a host path.
         for (source, read_only, expected) in [
             ("data", false, "wlne."),
             ("data", true, ".l.e."),

@@ -1,6 +1,6 @@
 //! Affinity and anti-affinity between services, and the moves of tasks that rebalance a service.
 //!
-//! None of this is part of a task's spec, so a change of it replaces no task. See
+//! These settings are not part of a task's spec, so changing them replaces no task. See
 //! docs/reference/placement.md.
 
 use crate::{NodeId, TaskId, Timestamp};
@@ -52,7 +52,8 @@ pub enum Together {
     /// The tasks share a node with all tasks that mount the same data, so that a volume name refers
     /// to a single volume.
     Data,
-    /// As [`Self::Data`], and with all services that have this value too.
+    /// Like [`Self::Data`], and the tasks also share a node with all other services of the stack
+    /// that have this setting.
     Stack,
 }
 
@@ -63,9 +64,9 @@ pub struct Rebalance {
     pub requested_at: Option<Timestamp>,
     /// The move that is under way. It ends when the old task has stopped.
     pub current: Option<Move>,
-    /// Tasks that were moved since the last request.
+    /// The number of tasks that were moved since the user last requested a rebalance.
     pub moved: u64,
-    /// The last move, if it was given up.
+    /// The last move, if it failed and was abandoned.
     pub failure: Option<FailedMove>,
 }
 

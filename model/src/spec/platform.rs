@@ -19,7 +19,7 @@ impl Platform {
         Self { os: OS.to_owned(), architecture: oci_architecture(ARCH).to_owned() }
     }
 
-    /// A variant other than the default one becomes a part of the architecture: `arm/v6`.
+    /// Creates a platform. A non-default variant is appended to the architecture, as in `arm/v6`.
     pub fn new(os: &str, architecture: &str, variant: &str) -> Self {
         let name = oci_architecture(architecture);
         let architecture = match (name, variant.trim_start_matches('v')) {
@@ -51,7 +51,8 @@ impl std::fmt::Display for Platform {
     }
 }
 
-/// Reads `os`, `architecture` or `os/architecture[/variant]`. A missing part is this binary's.
+/// Parses `os`, `architecture` or `os/architecture[/variant]`. A missing part defaults to that of
+/// the platform this binary was compiled for.
 impl FromStr for Platform {
     type Err = PlatformError;
 
@@ -84,8 +85,9 @@ pub fn oci_architecture(name: &str) -> &str {
     }
 }
 
-/// The aliases of [`oci_architecture`] that placement knows. The store checks placements when it
-/// applies an entry, so a new alias here would make managers of two versions disagree.
+/// Like [`oci_architecture`], but with only the aliases that task placement recognizes. The store
+/// checks placements when it applies a Raft entry, so adding an alias here would make managers of
+/// different versions disagree.
 #[inline]
 pub fn placement_architecture(name: &str) -> &str {
     match name {

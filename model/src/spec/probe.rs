@@ -4,9 +4,9 @@ use crate::route::Host;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Longest text of a check.
+/// The maximum length in bytes of a probe's check string.
 const CHECK_BYTES_MAX: usize = 4096;
-/// Longest name of a gRPC service: its length takes one byte on the wire.
+/// The maximum length of a gRPC service name, so that the length fits into one byte on the wire.
 const GRPC_SERVICE_BYTES_MAX: usize = 127;
 
 /// What a probe determines.
@@ -18,7 +18,8 @@ pub enum ProbeKind {
     Liveness,
 }
 
-/// A probe as the user has set it. Zero means the default of its kind.
+/// A probe as the user has configured it. A field that is zero takes the default for the kind of
+/// probe.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Probe {
     /// See [`Check::parse`].
@@ -48,8 +49,8 @@ pub enum Check {
     Http {
         port: u16,
         path: String,
-        /// The request's header `Host`. It is `localhost` unless the agent sets the name of a
-        /// route.
+        /// The `Host` header of the request. It is `localhost` unless the agent sets it to a
+        /// route's host name.
         host: Option<Host>,
     },
     Tcp {
@@ -99,7 +100,7 @@ impl Probe {
 }
 
 impl Check {
-    /// The forms that [`Self::parse`] reads, for messages.
+    /// The syntaxes that [`Self::parse`] accepts, for use in messages.
     pub const FORMS: &str = "http:PORT[/PATH], tcp:PORT, grpc:PORT[/SERVICE] or cmd:COMMAND";
 
     /// Parses one of [`Self::FORMS`]. No form can specify a host, or inject a line break into a

@@ -7,7 +7,8 @@ use crate::image::reference::Reference;
 use crate::primitives::redacted::Redacted;
 use crate::spec::ServiceSpec;
 
-/// The login for `image`: that of the first of `specs` whose image is in the same registry.
+/// Returns the registry login for `image`, taken from the first of `specs` whose image is in the
+/// same registry.
 pub fn for_image<'a>(
     image: &str,
     specs: impl IntoIterator<Item = &'a ServiceSpec>,
@@ -26,7 +27,8 @@ pub fn share_a_registry(one: &str, other: &str) -> bool {
 }
 
 impl ServiceSpec {
-    /// Gives a spec without a login the one that `earlier` specs have for its registry.
+    /// If this spec has no registry login, copies the login that one of the `earlier` specs has for
+    /// the same registry.
     pub fn inherit_login<'a>(&mut self, earlier: impl IntoIterator<Item = &'a Self>) {
         if self.registry_auth.is_none() {
             self.registry_auth = for_image(&self.task.container.image, earlier);

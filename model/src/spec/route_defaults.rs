@@ -10,11 +10,11 @@ use crate::spec::{FailureAction, PublishMode, ServiceSpec, UpdateConfig, UpdateO
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The default drain timeout while another task serves.
+/// The default connection draining timeout when another task is serving.
 pub const DRAIN: Duration = Duration::from_secs(30);
 
-/// The default drain timeout while no other task serves. New requests wait at the proxies for all
-/// of that time.
+/// The default connection draining timeout when no other task is serving. It is short, because new
+/// requests wait at the proxies for all of that time.
 pub const DRAIN_ALONE: Duration = Duration::from_secs(4);
 
 /// Which defaults a service has. The leader sets this with each deployment.
@@ -39,21 +39,22 @@ impl Defaults {
             || spec.routes.iter().any(|route| route.task_port().is_some())
     }
 
-    /// Whether `spec` gets the defaults of a route.
+    /// Whether `spec` gets the defaults for routed services.
     pub fn apply_to(self, spec: &ServiceSpec) -> bool {
         self.may_roll_back(spec)
             && self.is_routed(spec)
             && spec.endpoint.ports.iter().all(|port| port.mode != PublishMode::Host)
     }
 
-    /// Whether it is safe to roll back from `spec` automatically. It is not for a job, which would
-    /// run again, nor with data, which may have been changed so that the old version can't read it.
+    /// Whether it is safe to roll back from `spec` automatically. That is unsafe for a job, which
+    /// would run again. It is also unsafe for a service with data, because the old version may be
+    /// unable to read what the new version wrote.
     pub fn may_roll_back(self, spec: &ServiceSpec) -> bool {
         self != Self::Swarm && spec.job.is_none() && !spec.task.leaves_data_to_next_version()
     }
 }
 
-/// The update settings of a spec that gets the defaults of a route.
+/// Returns the update settings for `spec`, with the defaults for routed services filled in.
 pub(crate) fn update(spec: &ServiceSpec) -> UpdateConfig {
     rolling_back(ordered(spec.update, UpdateOrder::StartFirst))
 }
@@ -64,8 +65,8 @@ pub(crate) fn rolling_back(config: UpdateConfig) -> UpdateConfig {
     UpdateConfig { failure_action, ..config }
 }
 
-/// The rollback settings of a spec that gets the defaults of a route. A rollback that names no
-/// order uses the order of the updates.
+/// Returns the rollback settings for `spec`, with the defaults for routed services filled in. If
+/// the rollback settings specify no order, the update order is used.
 pub(crate) fn rollback(spec: &ServiceSpec) -> UpdateConfig {
     ordered(spec.rollback, update(spec).order)
 }
@@ -86,7 +87,7 @@ fn ordered(config: UpdateConfig, default: UpdateOrder) -> UpdateConfig {
 pub struct Rules {
     pub order: UpdateOrder,
     pub failure_action: FailureAction,
-    /// A task is ready only once the ports of the routes take connections.
+    /// Whether a task counts as ready only once it accepts connections on the routes' ports.
     pub awaits_ports: bool,
     /// The drain timeout while another task serves.
     pub drain_timeout_ms: u64,

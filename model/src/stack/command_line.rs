@@ -30,7 +30,8 @@ fn split_as_compose(line: &str) -> Option<(Vec<String>, Option<char>)> {
             }
             (' ' | '\t' | '\r' | '\n', None) => words.extend(word.take()),
             (';' | '&' | '|' | '<' | '>', None) => {
-                // The number in `2>` belongs to the operator.
+                // A file descriptor number, as in `2>`, belongs to the operator, so it is not kept
+                // as a word.
                 words.extend(word.filter(|it| letter != '>' || it.parse::<u8>().is_err()));
                 return Some((words, Some(letter)));
             }

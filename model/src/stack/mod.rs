@@ -60,7 +60,7 @@ pub struct Stack {
     /// Set if the stack is a preview. That is decided when the stack is created, and never changes.
     #[serde(default, with = "Setting::<9, 760>")]
     pub expiry: Option<Expiry>,
-    /// The stack's compatibility mode can change from Swarm's to Compose's, and never back.
+    /// The stack's compatibility mode. It can change from Swarm to Compose, but never back.
     #[serde(default, with = "Setting::<10, 10>")]
     pub dialect: Dialect,
     /// Whether the leader is removing the stack's services, in reverse dependency order. A preview
@@ -86,7 +86,8 @@ pub enum Dialect {
 pub struct StackBasis {
     /// The compatibility mode (`dialect`) of a file that specifies none.
     pub dialect: Dialect,
-    /// The stack has services, and none of them asks for the whole stack to run on one node.
+    /// Whether the stack already has services, and none of them requires the whole stack to run on
+    /// one node.
     pub is_spread: bool,
     /// The volumes that the user has declared writable by several tasks at once.
     pub many_writers: Vec<String>,
@@ -115,7 +116,7 @@ impl Expiry {
     }
 }
 
-/// One version of a stack. Its content is the parts with its `deployment_id`.
+/// One version of a stack. Its content is stored in the stack parts that have its `deployment_id`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackVersion {
     /// The version number, starting at 1. Redeploying the same content does not change it.
@@ -148,7 +149,7 @@ pub struct StackVersion {
 pub enum DeploymentState {
     /// Networks, secrets and configs are being written.
     Preparing,
-    /// Services are being released, or have not converged yet.
+    /// Services are being given their new specs, or have not converged yet.
     Releasing,
     Completed,
     Failed,
@@ -169,11 +170,12 @@ pub struct Deployment {
     pub obsolete: Vec<ServiceId>,
     /// What was pruned so far, such as `service shop_old`.
     pub pruned: Vec<String>,
-    /// A deployment-wide error. It says either why a network, secret or config could not be written
-    /// (no service is then released), or which route the deployment has broken.
+    /// An error that concerns the whole deployment: either why a network, secret or config could
+    /// not be written (in which case no service is updated), or which route the deployment has
+    /// broken.
     pub error: Option<String>,
-    /// Set once the deployment starts to roll back. It then releases and prunes nothing more, and
-    /// ends as failed.
+    /// Set once the deployment starts to roll back. From then on, the deployment updates and prunes
+    /// nothing more, and ends as failed.
     #[serde(default, with = "Added::<9, 241>")]
     pub reversal: Option<Reversal>,
     /// The name of the first one-off job that this deployment has run to completion, such as a
@@ -187,8 +189,8 @@ pub struct Deployment {
     /// of a deployer of the stack.
     #[serde(default, with = "Setting::<9, 635>")]
     pub is_confined: bool,
-    /// If the deployment is confined, the allowed patterns that its images matched. No registry has
-    /// confirmed that those images are public.
+    /// For a deployment by a non-admin: the allowed image patterns that its images matched. No
+    /// registry has confirmed that those images are public.
     #[serde(default, with = "Added::<9, 802>")]
     pub image_allowances: Vec<String>,
     /// When the last deployment with [`DeployOptions::ignore_existing_data`] was replaced by a
@@ -196,7 +198,7 @@ pub struct Deployment {
     /// start it empty.
     #[serde(default, with = "Added::<10, 743>")]
     pub ignored_data_until: Option<Timestamp>,
-    /// The services whose updates may run two tasks on one volume at once. They qualify because
+    /// The services that may run two tasks on one volume during an update. They qualify because
     /// their nodes found no SQLite file when the version was committed.
     #[serde(default, with = "Added::<11, 160>")]
     pub volume_sharers: Vec<String>,
@@ -252,8 +254,8 @@ pub struct DeployOptions {
     pub eager: bool,
     /// The deployment fails if it has not ended after this long.
     pub timeout_ms: Option<u64>,
-    /// Try the version on this percentage of the requests, from 1 to 100, until it is promoted or
-    /// aborted.
+    /// Deploys the version as a canary that gets this percentage of the requests, from 1 to 100,
+    /// until it is promoted or aborted.
     #[serde(default, with = "Setting::<9, 244>")]
     pub canary: Option<u8>,
     /// Makes a new stack a preview with this lifetime. With `None`, an existing preview keeps its
@@ -270,13 +272,13 @@ pub struct DeployOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub name: String,
-    /// `None` until the service exists.
+    /// The service's id. `None` until the service exists.
     pub id: Option<ServiceId>,
     /// How many earlier specs the service had when the version was committed. Used to detect a
     /// change by somebody else. `None` if the service did not exist.
     pub earlier_specs: Option<u64>,
     pub stage: Stage,
-    /// `None` while the deployment has not changed the service.
+    /// The deployment's change to the service. `None` if it has not changed the service.
     #[serde(default, with = "Added::<9, 245>")]
     pub change: Option<MemberChange>,
     /// Whether a [`Reversal`] rolls this service back, if the deployment has changed it. `None`
@@ -322,13 +324,13 @@ pub enum StayReason {
     Refused(String),
 }
 
-/// What a service does while its deployment has a canary.
+/// How a service is treated during a canary deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Role {
     /// The service is released normally, in dependency order.
     #[default]
     Ordinary,
-    /// Its new spec is tried on a share of the requests.
+    /// The service's new spec runs as a canary, and gets a share of the requests.
     Canary,
     /// The service keeps its old spec until the canary is promoted.
     Deferred,
@@ -374,7 +376,7 @@ pub struct Item {
 /// What an [`Item`] declares.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// The next chunk of the resolved file, which may hold passwords.
+    /// The next chunk of the resolved stack file. It may contain passwords.
     File(Redacted<String>),
     Network(Box<StackNetwork>),
     Secret(Box<StackSecret>),
@@ -385,8 +387,8 @@ pub enum Content {
     /// The tail of the version's build logs, visible to users who may deploy. The leader adds this
     /// item, from feature level 9 on.
     BuildLog(Redacted<String>),
-    /// The next chunk of the resolved file with placeholders in place of the values of variables,
-    /// from feature level 10 on.
+    /// The next chunk of the resolved stack file, with placeholders instead of the variables'
+    /// values. Requires feature level 10.
     Template(Redacted<String>),
     /// A batch of the version's interpolations (texts into which variables were substituted).
     /// Requires feature level 10.
@@ -411,7 +413,8 @@ pub struct StackSecret {
     pub data: SecretData,
 }
 
-/// The data of a [`StackSecret`]. A version holds it only until the secret is written.
+/// The data of a [`StackSecret`]. A stack version contains the data only until the secret has been
+/// written to the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretData {
     New(Redacted<Vec<u8>>),
@@ -432,7 +435,8 @@ pub struct StackService {
     /// The service's spec, which refers to secrets and configs by name. If it has no registry
     /// credentials, the service keeps its current credentials.
     pub spec: ServiceSpec,
-    /// The file gives no number of replicas, so a service that exists keeps its current number.
+    /// Whether the stack file specifies no replica count, so that an existing service keeps its
+    /// current count.
     pub keeps_replicas: bool,
     pub dependencies: Vec<Dependency>,
     /// The project builds the service's image.
@@ -452,12 +456,12 @@ pub struct Dependency {
     pub restart: bool,
 }
 
-/// When a dependency is ready.
+/// The condition under which a dependency counts as satisfied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// Each task has a container.
     Started,
-    /// All tasks serve, or those of a job have completed.
+    /// All tasks are serving or, for a job, have completed.
     Ready,
 }
 
@@ -505,11 +509,12 @@ impl std::fmt::Display for StayReason {
             Self::HasData => f.write_str("it has data, so it is never rolled back automatically"),
             Self::AfterJob(job) => write!(
                 f,
-                "it has not failed itself, and its previous version may not work with what the job `{job}` has changed"
+                "it did not fail, and its previous version may not work with the changes made by \
+                 job `{job}`"
             ),
             Self::IsNew => f.write_str("it is new, so it has no earlier version"),
             Self::IsJob => f.write_str("a rollback never runs a job again"),
-            Self::WasChanged => f.write_str("another command has changed it meanwhile"),
+            Self::WasChanged => f.write_str("another command has changed it in the meantime"),
             Self::Refused(why) => write!(f, "it can't be rolled back: {why}"),
         }
     }
@@ -584,7 +589,7 @@ impl Item {
         if let Content::BuildLog(log) = &self.content { Some(&log.0) } else { None }
     }
 
-    /// Whether it holds the data of a secret or the credentials of a registry.
+    /// Whether the item contains a secret's data or registry credentials.
     pub fn has_secret_data(&self) -> bool {
         match &self.content {
             Content::Secret(secret) => matches!(secret.data, SecretData::New(_)),
@@ -598,7 +603,7 @@ impl Item {
         }
     }
 
-    /// Removes what [`Self::has_secret_data`] finds.
+    /// Removes the secret data and registry credentials that [`Self::has_secret_data`] detects.
     pub fn forget_secret_data(&mut self) {
         match &mut self.content {
             Content::Secret(secret) if matches!(secret.data, SecretData::New(_)) => {

@@ -11,7 +11,7 @@ use std::fmt;
 /// The maximum total size in bytes of the build logs that a version keeps.
 pub const BUILD_LOG_BYTES_MAX: usize = 32 << 10;
 
-/// The length of a SHA-256 in hexadecimal digits.
+/// The maximum length of a commit id: that of a SHA-256 hash in hexadecimal.
 const COMMIT_BYTES_MAX: usize = 64;
 const BRANCH_BYTES_MAX: usize = 100;
 const MESSAGE_BYTES_MAX: usize = 200;
@@ -25,7 +25,7 @@ const SHORT_COMMIT_BYTES: usize = 7;
 /// to alert receivers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Release {
-    /// The whole id of the commit.
+    /// The full commit id.
     pub commit: String,
     pub branch: String,
     /// Whether the working tree differed from the commit.
@@ -53,13 +53,13 @@ impl Release {
         }
     }
 
-    /// Whether nothing is known.
+    /// Whether all fields are empty.
     pub fn is_empty(&self) -> bool {
         self.commit.is_empty() && self.branch.is_empty() && self.message.is_empty()
     }
 
-    /// The beginning of the commit's id, with `-dirty` after it if the tree differed, as
-    /// `git describe` writes it.
+    /// Returns the abbreviated commit id, followed by `-dirty` if the working tree had changes, as
+    /// in `git describe`.
     pub fn short_commit(&self) -> String {
         let start = &self.commit[..self.commit.floor_char_boundary(SHORT_COMMIT_BYTES)];
         let mark = if self.is_dirty && !start.is_empty() { "-dirty" } else { "" };
@@ -84,7 +84,7 @@ impl Release {
     }
 }
 
-/// `1a2b3c4 on main, "Fix the checkout"`, without the parts that are not known.
+/// Formats as `1a2b3c4 on main, "Fix the checkout"`, omitting the parts that are unknown.
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = self.short_commit();

@@ -21,7 +21,7 @@ pub struct VariableKey {
     pub name: String,
 }
 
-/// The values by their keys. `None` stands for a variable that only secrets use.
+/// The values of variables, by key. The value is `None` for a variable that only secrets use.
 pub type VariableValues = BTreeMap<VariableKey, Option<Redacted<String>>>;
 
 /// The stored variables that future deployments of a stack use in place of files that are not in
@@ -33,7 +33,7 @@ pub struct StackVariables {
     /// The name of the stack.
     pub stack: String,
     pub values: VariableValues,
-    /// The env files that are stored, even those without a variable.
+    /// The paths of the stored env files, including files that define no variable.
     pub files: BTreeSet<String>,
     /// For each secret name, how the secret's data is composed from variables. Never included in a
     /// response.
@@ -46,8 +46,8 @@ pub struct StackVariables {
     /// The revision of the last change by an admin. A client that read a lower
     /// [`VariablesView::revision`] has missed that change.
     pub admins_revision: u64,
-    /// The variables that had an admin's value until a deployer replaced or removed it, each with
-    /// that deployer if it is known.
+    /// The variables whose admin-set value a deployer has replaced or removed. Each maps to that
+    /// deployer, if known.
     pub displaced: BTreeMap<VariableKey, Option<IdentityId>>,
 }
 
@@ -85,11 +85,11 @@ pub struct SecretPiece {
     /// How many of the following pieces form the variable's default. A value for the variable
     /// replaces those pieces.
     pub default_pieces: u32,
-    /// The file uses the variable outside of its secrets too.
+    /// Whether the stack file also uses the variable outside of its secrets.
     pub is_shared: bool,
 }
 
-/// What a deployment changes in the [`StackVariables`].
+/// The changes that a deployment makes to the [`StackVariables`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenVariables {
     /// The [`VariablesView::revision`] that the client had when it read the files.
@@ -111,19 +111,20 @@ pub struct VariableEdit {
     /// The env file whose variables are edited. With `None`, each variable is edited wherever the
     /// stack has a variable of that name.
     pub file: Option<String>,
-    /// By name. `None` removes the variable.
+    /// The new values, by variable name. `None` removes the variable.
     pub values: BTreeMap<String, Option<Redacted<String>>>,
 }
 
 /// A stack's variables as shown to users who may deploy the stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VariablesView {
-    /// The cluster has the feature level to store variables.
+    /// Whether the cluster's feature level supports storing variables.
     pub is_available: bool,
-    /// Grows with each change. It is 0 while nothing is stored.
+    /// The revision of the stored variables, which increases with each change. It is 0 while
+    /// nothing is stored.
     pub revision: u64,
     pub values: Vec<(VariableKey, Option<Redacted<String>>, VariableState)>,
-    /// The values that no admin has set.
+    /// The variables whose values were not set by an admin.
     pub by_deployers: BTreeSet<VariableKey>,
     pub files: Vec<String>,
     /// The names of the stack's secrets.

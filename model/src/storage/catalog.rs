@@ -28,7 +28,7 @@ pub struct Catalog {
     pub inventory: Inventory,
 }
 
-/// What the last comparison of a repository with its catalog has found.
+/// The result of the last comparison between a repository and its backup catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Inventory {
     /// The leader increments the revision with each backup, and whenever the repository's snapshots
@@ -46,9 +46,9 @@ pub struct Inventory {
     pub missing: Vec<Noted>,
     /// The snapshots in the repository that the cluster has no record of.
     pub unknown: Option<Sighting>,
-    /// The snapshots of other clusters that were restored from this one's state.
+    /// The snapshots created by other clusters that were restored from this cluster's state.
     pub of_drills: Option<Sighting>,
-    /// The time in the [`Caveat::Restored`] of this cluster's own snapshots.
+    /// The restore time that this cluster records in the [`Caveat::Restored`] of its own snapshots.
     pub restored_at: Option<Timestamp>,
     /// For a repository in a local directory: the node that made the last backup. On another node,
     /// the same path may be a different directory.
@@ -61,7 +61,8 @@ pub struct Inventory {
     pub forgotten: Option<Sighting>,
 }
 
-/// When a volume's data of one epoch was last backed up, by its primary node's clock.
+/// A record of when a volume's data was last backed up in a given epoch, by the primary node's
+/// clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskNote {
     pub epoch: u64,
@@ -73,8 +74,8 @@ pub struct DiskNote {
 pub struct Noted {
     pub snapshot: ShortId,
     pub at: Timestamp,
-    /// The retention policy kept this snapshot when it was last seen. A snapshot without this flag
-    /// may vanish without being reported.
+    /// Whether the retention policy kept this snapshot when it was last seen. If not, the snapshot
+    /// may disappear without being reported as missing.
     pub is_owed: bool,
 }
 
@@ -90,8 +91,8 @@ pub struct Sighting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShortId(u32);
 
-/// Why a snapshot may not contain production data. The cluster that creates the snapshot records
-/// this in it.
+/// Why a snapshot might not contain production data. The cluster that creates the snapshot records
+/// the caveat in the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Caveat {
     /// The cluster had been restored at this time, and was not yet marked as production.
@@ -112,11 +113,11 @@ pub enum Hold {
     Moved,
 }
 
-/// Which cluster created a snapshot that carries the id of the catalog's volume or cluster.
+/// The creator of a snapshot that is tagged with the id of the catalog's volume or cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Maker {
     ThisCluster,
-    /// Another cluster, which knows that it was restored.
+    /// Another cluster, which marked the snapshot as created after a restore of its state.
     Drill,
     Unknown,
 }
@@ -139,8 +140,8 @@ impl Catalog {
         if present.iter().chain(missing).any(|noted| noted.snapshot == seen.snapshot) {
             return Maker::ThisCluster;
         }
-        // A restored cluster reruns the backup that was pending in the restored state, with the
-        // same id.
+        // Check the caveat before the backup id, because a restored cluster reruns the backup that
+        // was pending in the restored state, with the same id.
         if matches!(seen.caveat, Some(Caveat::Restored(at)) if Some(at) != *restored_at) {
             return Maker::Drill;
         }
@@ -218,7 +219,8 @@ impl Catalog {
 }
 
 impl Inventory {
-    /// The snapshots that may have newer data than the volume or the cluster itself.
+    /// Returns the snapshots that may contain newer data than the volume or the cluster currently
+    /// has: the `unknown` or the `forgotten` ones, whichever are newer.
     pub fn unremembered(&self) -> Option<Sighting> {
         self.unknown.into_iter().chain(self.forgotten).max_by_key(|found| found.newest_at)
     }
@@ -266,7 +268,7 @@ impl Caveat {
     /// Returns the text that completes the phrase "the backup is …".
     pub const fn describe(self) -> &'static str {
         match self {
-            Self::Restored(_) => "from a restored cluster that may have been a drill",
+            Self::Restored(_) => "from a restored cluster that may have been a restore test",
             Self::Disputed => "from a server that may have been reverted to a snapshot or cloned",
         }
     }

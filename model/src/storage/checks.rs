@@ -1,4 +1,4 @@
-//! The checks of a repository, and the restore tests of the cluster's own backup.
+//! Integrity checks of backup repositories, and restore tests of the backup of the cluster's state.
 
 use super::catalog::Inventory;
 use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
@@ -25,7 +25,7 @@ pub struct Checks {
     pub wanted: Option<OperationId>,
     /// The last check that has produced a result.
     pub last: Option<CheckRecord>,
-    /// A check after `last` that has failed before it produced a result.
+    /// The last check that failed without producing a result, if it ran after `last`.
     pub last_failure: Option<Attempt>,
     #[serde(default, with = "Added::<10, 315>")]
     pub after_boot: Option<Box<BootCheck>>,
@@ -53,7 +53,7 @@ pub struct CheckRecord {
     pub result: CheckOutcome,
 }
 
-/// What a node has found in a repository.
+/// The result of a node's check of a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "CheckVerdict")]
 pub struct CheckOutcome {
@@ -70,9 +70,9 @@ pub struct CheckOutcome {
 /// One of the equal parts into which restic divides the data of a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
-    /// From 1 to `of`.
+    /// The part's number, from 1 to `of`.
     pub number: u16,
-    /// From 1 to [`Self::PARTS_MAX`].
+    /// The total number of parts, from 1 to [`Self::PARTS_MAX`].
     pub of: u16,
 }
 
@@ -90,9 +90,9 @@ pub struct Attempt {
 pub struct StateRestoreTests {
     /// The restore test that the user has asked for.
     pub wanted: Option<OperationId>,
-    /// When a backup was last read back and found sound.
+    /// When a backup last passed a restore test.
     pub proved_at: Option<Timestamp>,
-    /// A restore test after `proved_at` that has failed.
+    /// The last failed restore test, if it ran after `proved_at`.
     pub last_failure: Option<Attempt>,
 }
 

@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 /// The maximum number of entries of one node's report about its disk.
 pub const FOUND_MAX: usize = 20_000;
 
-/// The epoch written to the generation marker of a standby copy that the node retained because the
-/// leader's instructions did not mention the copy. Real epochs begin at 1, so such a copy conflicts
-/// with no volume record, and blocks no failover.
+/// The epoch in the generation marker of a standby copy that a node retained because the leader's
+/// instructions did not mention it. Real epochs begin at 1, so such a copy conflicts with no volume
+/// record, and blocks no failover.
 pub const UNKNOWN_COPY_EPOCH: u64 = 0;
 
 /// A local volume that has a generation marker, or was retained. This is reported by its node, and
@@ -30,7 +30,7 @@ pub struct FoundData {
     pub is_retained: bool,
 }
 
-/// What the leader keeps of a node's reports about its disk.
+/// The leader's record of a node's reports about the volume data on its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeData {
     /// Whether the node's report is outstanding: since the cluster was recovered, the node has
@@ -58,8 +58,8 @@ pub enum Doubt {
     Reverted(NodeId),
 }
 
-/// The tasks that a node leaves as they are: it neither starts nor stops them on the leader's
-/// behalf, whether or not its assignments list them.
+/// Selects the tasks that a node leaves untouched. The node neither starts nor stops them on the
+/// leader's behalf, whether or not its assignments list them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standstill {
     /// The standstill covers the tasks that mount a volume with one of these names.

@@ -22,7 +22,7 @@ const SNAPSHOT_DIGITS_MIN: usize = 8;
 /// volume's settings are changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupHistory {
-    /// In the order in which they were made.
+    /// The backups, in the order in which they were made.
     pub known: Vec<KnownBackup>,
     /// Whether there may be backups older than the first entry of `known`.
     pub is_partial: bool,
@@ -72,7 +72,7 @@ pub enum SnapshotStatus {
 pub struct Evaluated<'a> {
     pub backup: &'a ListedBackup,
     pub standing: SnapshotStatus,
-    /// Its index in [`BackupHistory::known`].
+    /// The snapshot's index in [`BackupHistory::known`], if it is in the history.
     pub index: Option<usize>,
     /// The snapshot's own timestamp, unless the cluster knows that the snapshot is older than that.
     pub at: Timestamp,
@@ -149,7 +149,7 @@ impl<'a> Evaluated<'a> {
             && self.backup.seen().is_some_and(|seen| catalog.maker_of(&seen) == Maker::ThisCluster)
     }
 
-    /// A snapshot that nothing is known about.
+    /// Classifies a snapshot as foreign, without comparing it with a history.
     pub const fn foreign(backup: &'a ListedBackup) -> Self {
         Self { backup, standing: SnapshotStatus::Foreign, index: None, at: backup.at }
     }

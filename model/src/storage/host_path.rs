@@ -27,8 +27,8 @@ const SYSTEM_TREES: &str = "/bin /boot /dev /lib /lib64 /proc /sbin /sys /etc/ss
     /usr/share/ca-certificates /usr/share/fonts /usr/share/zoneinfo /var/lib/docker/containers \
     /var/log/journal /var/run/dbus";
 
-/// How a bind mount restricts the nodes that its task can run on. A bind without a rule behaves as
-/// in Swarm.
+/// How a bind mount restricts the nodes that its task can run on. A bind mount without a rule
+/// behaves as in Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindRule {
     pub data: BindData,
@@ -38,7 +38,7 @@ pub struct BindRule {
     pub has_many_writers: bool,
 }
 
-/// What the source of a bind holds.
+/// The kind of data at a bind mount's source path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindData {
     /// No data of this service.
@@ -69,8 +69,8 @@ pub struct HostPath {
     pub id: HostPathId,
     pub meta: Meta,
     pub path: String,
-    /// What each node last reported to have at the path. A report can keep tasks away from a node,
-    /// but never makes the node an owner of the path.
+    /// The kind of file that each node last reported at the path. A report can keep tasks away from
+    /// a node, but never makes the node an owner of the path.
     pub found: BTreeMap<NodeId, PathKind>,
     pub holders: BTreeSet<PathHolder>,
 }
@@ -82,12 +82,12 @@ pub struct PathHolder {
     /// The name of the service whose task was assigned to the node. `None` if an admin specified
     /// the node.
     pub service: Option<String>,
-    /// The slot of the task that was sent to the node. Replicas that have one set of data are
-    /// recorded as slot 1.
+    /// The slot of the task that was assigned to the node. Replicas that share a single set of data
+    /// are all recorded as slot 1.
     pub slot: u64,
 }
 
-/// What a node has at a path.
+/// The kind of file that exists at a path on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PathKind {
     Missing,
@@ -101,13 +101,14 @@ pub enum PathKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathReport {
     pub kind: PathKind,
-    /// The inode of the file or directory, and the nanoseconds of its last change. `None` if it is
-    /// empty. If two nodes report the same numbers, they see the same files.
+    /// The inode number of the file or directory, and the nanoseconds of its last change time.
+    /// `None` if the file or directory is empty. If two nodes report the same numbers, they see the
+    /// same files.
     pub content: Option<(u64, i64)>,
 }
 
-/// Asks a node what it has at these absolute paths. A path that the node can't inspect is omitted
-/// from the response.
+/// Asks a node to inspect these absolute paths. A path that the node can't inspect is omitted from
+/// the response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InspectPaths {
     pub paths: BTreeSet<String>,
@@ -116,7 +117,7 @@ pub struct InspectPaths {
 }
 
 impl HostBind<'_> {
-    /// What the source holds, according to the bind's rule.
+    /// Returns the kind of data at the source path, according to the bind mount's rule.
     pub fn data(&self) -> Option<BindData> {
         self.rule.map(|rule| rule.data)
     }
@@ -134,7 +135,7 @@ impl HostBind<'_> {
 }
 
 impl HostPath {
-    /// Whether this record is about `path`, however that is spelled.
+    /// Whether this record is for `path`, ignoring differences in how the path is written.
     pub fn is_at(&self, path: &str) -> bool {
         Path::new(&self.path) == Path::new(path)
     }

@@ -39,10 +39,10 @@ pub struct VolumePolicy {
     /// Whether only one task or container at a time may write the volume.
     #[serde(default, with = "Setting::<9, 60>")]
     pub one_writer: bool,
-    /// The protections that a service's declaration explicitly turns off. Settings that the
-    /// declaration merely omits keep their current value on the volume. In a volume's own policy,
-    /// the only possible entry is [`Protection::OneWriter`], which marks the data as shared between
-    /// writers.
+    /// The protections that a service's declaration explicitly turns off. A setting that the
+    /// declaration merely omits keeps its current value on the volume. In the policy stored on a
+    /// volume, the only possible entry is [`Protection::OneWriter`], which means that several
+    /// writers are allowed.
     #[serde(default, with = "Setting::<9, 61>")]
     pub off: BTreeSet<Protection>,
 }
@@ -80,7 +80,7 @@ impl VolumePolicy {
         self.copies.as_ref().and_then(|copies| copies.size_bytes).max(for_snapshots)
     }
 
-    /// Whether it has a setting that works only for data in a node's data root.
+    /// Whether the policy has a setting that works only for data stored in a node's data root.
     pub fn needs_local_data(&self) -> bool {
         let for_any_storage = Self {
             apart: self.apart,
@@ -104,7 +104,7 @@ impl Protection {
         Self::OneWriter,
     ];
 
-    /// Whether the policy has this part.
+    /// Whether this protection is enabled in `policy`.
     pub fn is_in(self, policy: &VolumePolicy) -> bool {
         match self {
             Self::Backups => policy.backup.is_some(),
@@ -162,7 +162,7 @@ pub enum Snapshots {
     Unset,
     Off,
     On {
-        /// As [`CopyPolicy::size_bytes`].
+        /// The same as [`CopyPolicy::size_bytes`].
         size_bytes: Option<u64>,
     },
 }
@@ -185,14 +185,15 @@ pub struct BackupPolicy {
     /// The backup schedule. With `None`, backups run only on request.
     pub schedule: Option<Schedule>,
     pub keep: Retention,
-    /// The longest time for which the volume's containers are frozen. A backup that needs longer
-    /// fails. Zero: they are never frozen, and the files are read as they are, which suits a dump
-    /// that [`Self::before`] has written.
+    /// The maximum time for which a backup freezes the volume's containers. A backup that needs
+    /// longer fails. With zero, the containers are never frozen and the live files are read, which
+    /// suits a dump written by [`Self::before`].
     pub pause_max: Duration,
-    /// A shell command that runs in the task first. If it fails, so does the backup.
+    /// A shell command that runs in the task before the backup. If the command fails, the backup
+    /// fails.
     pub before: Option<String>,
-    /// A shell command that runs in the task once the files have been read, whether that worked or
-    /// not.
+    /// A shell command that runs in the task after the backup has read the files, whether or not
+    /// reading succeeded.
     pub after: Option<String>,
     /// A shell command that verifies a restored backup. It runs in the image of a service that
     /// mounts the volume.
@@ -210,10 +211,12 @@ pub struct BackupPolicy {
     pub size_bytes_min: Option<u64>,
 }
 
-/// Where and when the cluster's own state is backed up, with the images that no registry has.
+/// Where and when the cluster's own state is backed up, together with the images that exist in no
+/// registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterBackupPolicy {
-    /// The repository holds the cluster's keys, so no volume shares its location or its password.
+    /// The backup repository. It contains the cluster's keys, so no volume's backups share its
+    /// location or its password.
     pub repository: Repository,
     /// The backup schedule. With `None`, backups run only on request.
     pub schedule: Option<Schedule>,
@@ -276,7 +279,7 @@ pub struct CopyPolicy {
     pub size_bytes: Option<u64>,
     /// The bandwidth limit for the primary node's transfers of this volume, shared by all copies.
     pub bytes_per_second_max: Option<u64>,
-    /// The leader fails over automatically to a copy that is at most this old. The volume's tasks
-    /// are then fenced.
+    /// Enables automatic failover to a standby copy that is at most this old. If set, the volume's
+    /// tasks are fenced.
     pub failover_within: Option<Duration>,
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 /// The default of [`super::policy::BackupPolicy::verify_every`].
 pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 
-/// The restore tests of a volume with its present command and repository. All times are by the
-/// leader's clock.
+/// The state of a volume's restore tests for its current verify command and repository. All times
+/// are by the leader's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Rehearsals")]
 pub struct RestoreTests {
@@ -42,11 +42,11 @@ pub struct Proof {
     /// A prefix of the restic snapshot id.
     pub snapshot: String,
     pub node_id: NodeId,
-    /// The time for the restore and the command together.
+    /// The total duration of the restore and the verify command.
     pub took: Duration,
 }
 
-/// A restore test that has failed, or that no node could do.
+/// A restore test that failed, or that no node was able to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedRehearsal {
     pub id: OperationId,

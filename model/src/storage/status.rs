@@ -1,4 +1,4 @@
-//! What is known about a volume's data, and what is being done to it.
+//! The status of a volume: the state of its data, and the operation in progress.
 
 use super::catalog::{Catalog, Inventory};
 use super::checks::{CheckOutcome, Checks};
@@ -25,9 +25,10 @@ pub struct VolumeStatus {
     pub history_began_at: Timestamp,
     /// Why the volume does not match its policy or its current operation, with a suggested fix.
     pub problem: Option<String>,
-    /// Whether this epoch's data is not in place yet. This keeps tasks from using the volume after
-    /// a failed operation that had no earlier data to fall back to: the first restore of a new
-    /// volume, or an operation that replaced an unfinished switch.
+    /// Whether the data for the current epoch is not in place yet, which blocks tasks from using
+    /// the volume. This matters after a failed operation that had no earlier data to fall back to:
+    /// the first restore of a new volume, or an operation that superseded another operation's
+    /// unfinished switch.
     pub awaits_data: bool,
     /// Whether the primary node has acknowledged, in this epoch, that it fences every task of the
     /// volume. Only then may the leader fail over automatically. Users see
@@ -51,7 +52,7 @@ pub struct VolumeStatus {
     #[serde(default, with = "Added::<9, 4>")]
     #[serde(rename = "failover_verdict")]
     pub failover_outcome: Option<Result<(), ReportedError>>,
-    /// The last failover, until somebody has acknowledged it.
+    /// The last failover. It is cleared once a user acknowledges it.
     #[serde(default, with = "Added::<9, 5>")]
     pub unseen_failover: Option<PastFailover>,
     #[serde(default, with = "Added::<9, 46>")]
@@ -65,9 +66,9 @@ pub struct VolumeStatus {
     /// Set if this record may be older than the data on the nodes' disks.
     #[serde(default, with = "Setting::<9, 11>")]
     pub doubt: Option<Doubt>,
-    /// A standby copy that was made before this epoch does not count, because the volume's data has
-    /// been replaced since. Unlike [`Self::history_began_at`], this holds whatever the clocks do.
-    /// It is 0 if the data was last replaced under 0.1.0, or never.
+    /// Standby copies made before this epoch are ignored, because the volume's data has been
+    /// replaced since. Unlike [`Self::history_began_at`], this does not depend on clocks. It is 0
+    /// if the data was never replaced, or was last replaced under 0.1.0.
     #[serde(default, with = "Added::<9, 483>")]
     pub history_first_epoch: u64,
     /// Whether the volume is being removed with the preview that created it. Its current data is
@@ -82,7 +83,7 @@ pub struct VolumeStatus {
     /// Whether a deployer may have set any of the commands in the volume's backup policy.
     #[serde(default, with = "Added::<9, 932>")]
     pub has_deployers_commands: bool,
-    /// The primary node says that it does not have the data.
+    /// Whether the primary node reports that the volume's data is missing.
     #[serde(default, with = "Added::<9, 933>")]
     pub is_data_missing: bool,
     /// For a volume with automatic failover: the host paths that its tasks bind-mount, which a
@@ -92,7 +93,7 @@ pub struct VolumeStatus {
     /// The standbys that lack one of the paths in `binds`, each with the first path that it lacks.
     #[serde(default, with = "Added::<9, 935>")]
     pub missing_binds: Vec<(NodeId, String)>,
-    /// The standbys that can't read all of their copy.
+    /// The standby nodes whose copy is partly unreadable.
     #[serde(default, with = "Added::<9, 937>")]
     pub damaged_copies: Vec<NodeId>,
     /// The retention settings under which earlier backups were made, and which still apply to those
@@ -124,7 +125,7 @@ pub struct PastFailover {
     pub as_of: Option<Timestamp>,
 }
 
-/// How a node's btrfs image of a volume lacks free space.
+/// The kind of free space shortage in a node's btrfs image of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
     /// The btrfs image is too small for the volume's configured size, and the disk lacks the space
@@ -135,16 +136,18 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// What is wrong with the image on this node, and what to do.
+    /// Returns a message that describes the shortage on `node`, with a suggested fix.
     pub fn describe(self, node: &str) -> String {
         match self {
             Self::TooSmall { missing_bytes } => format!(
-                "its image on `{node}` must grow by {} MiB to hold `--size` under random writes, and that disk lacks the free space; \
-                 free some space there, or lower `--size`",
+                "its disk image on `{node}` must grow by {} MiB to fit `--size` under random \
+                 writes, but the node lacks the free disk space; free some space on that node, or \
+                 lower `--size`",
                 missing_bytes.div_ceil(1 << 20)
             ),
             Self::NearlyFull => format!(
-                "its image on `{node}` is nearly full; remove files, or raise `--size` and leave free space on that disk"
+                "its disk image on `{node}` is nearly full; remove files, or raise `--size` and \
+                 leave free disk space on that node"
             ),
         }
     }
@@ -169,11 +172,12 @@ pub struct StandbyCopy {
     pub as_of: Option<Timestamp>,
     /// Why the copy is not being updated.
     pub problem: Option<String>,
-    /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several
-    /// volumes are from the same instant if, and only if, their ids are equal.
+    /// The ids of the btrfs snapshots on the standby, starting with the snapshot taken at
+    /// [`Self::as_of`]. Snapshots of different volumes are from the same instant if, and only if,
+    /// their ids are equal.
     #[serde(default, with = "Added::<9, 6>")]
     pub snapshots: Vec<u128>,
-    /// The serial of the transfer that delivered the copy.
+    /// The sequence number of the transfer that delivered the copy.
     #[serde(default, with = "Added::<10, 290>")]
     pub serial: Option<Serial>,
     /// The entries of [`VolumeStatus::images`] that the node has.
@@ -187,12 +191,12 @@ pub struct StandbyCopy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Serial {
     pub epoch: u64,
-    /// The first transfer of an epoch has 1.
+    /// The transfer's number within its epoch, starting at 1.
     pub number: u64,
 }
 
 impl Serial {
-    /// The serial of the transfer after this one.
+    /// Returns the sequence number of the next transfer.
     #[must_use]
     pub const fn next(self) -> Self {
         Self { number: self.number.saturating_add(1), ..self }
@@ -202,7 +206,7 @@ impl Serial {
 /// The backups of a volume, or of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Backups {
-    /// Every scheduled time up to this one has been dealt with.
+    /// All scheduled backup times up to this time have been handled.
     pub handled_until: Timestamp,
     /// The backup that is due or running.
     pub wanted: Option<OperationId>,
@@ -227,17 +231,18 @@ pub struct Backups {
     #[serde(default, with = "Added::<10, 360>")]
     pub is_provisional: bool,
     /// A backup with this volume's name that already existed when the volume was created empty. Set
-    /// only if nobody had chosen to start without that data.
+    /// only if no user had chosen to start without that backup's data.
     #[serde(default, with = "Added::<10, 368>")]
     pub overlooked: Option<super::catalog::ShortId>,
-    /// `None` until a backup or a check has ended at feature level 10.
+    /// The backup catalog. `None` until a backup or a check has finished at feature level 10.
     #[serde(default, with = "Added::<10, 310>")]
     #[serde(rename = "ledger")]
     pub catalog: Option<Box<Catalog>>,
-    /// The last backup of a volume that an admin has asked for.
+    /// The volume's last backup that was requested by an admin.
     #[serde(default, with = "Added::<10, 341>")]
     pub asked_by_admin: Option<AdminsBackup>,
-    /// The [`crate::NodeDescription::moved_at`] after which an admin has accepted the repository.
+    /// The [`crate::NodeDescription::moved_at`] value at the time when an admin last accepted the
+    /// repository. That address change does not block the removal of old backups.
     #[serde(default, with = "Added::<10, 742>")]
     pub accepted_move: Option<Timestamp>,
 }
@@ -273,13 +278,13 @@ impl Shrinkage {
         let trouble = match size_bytes_min {
             _ if size_bytes == 0 => "is empty",
             Some(_) => "is smaller than `--min-size`",
-            None => "has collapsed to less than a quarter of the last good one",
+            None => "has shrunk to less than a quarter of the last good backup",
         };
         let advice = match &self.good_snapshot {
-            Some(snapshot) => format!("snapshot {snapshot:.8} is kept meanwhile"),
-            None => "see whether the task writes its data elsewhere".to_owned(),
+            Some(snapshot) => format!("snapshot {snapshot:.8} is kept for now"),
+            None => "check whether the task writes its data elsewhere".to_owned(),
         };
-        format!("{trouble}; {advice}, and if this size is right, say so with `--min-size`")
+        format!("{trouble}; {advice}; if this size is expected, set `--min-size` to allow it")
     }
 }
 
@@ -310,7 +315,7 @@ impl Backups {
         self.asked_by_admin.filter(|asked| self.wanted == Some(asked.id))
     }
 
-    /// The last attempt, if it has failed on its own, and was not cancelled by the user.
+    /// Returns the last backup attempt if it failed, unless the user cancelled it.
     pub fn fault(&self) -> Option<&Failure> {
         self.last_failure.as_ref().filter(|failure| self.cancelled != Some(failure.id))
     }
@@ -387,7 +392,7 @@ pub struct BackupRecord {
     pub made: MadeBackup,
 }
 
-/// What a node says about a backup that it has made.
+/// A node's report on a backup that it has made.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MadeBackup {
     /// The id of restic's snapshot.
@@ -399,8 +404,8 @@ pub struct MadeBackup {
     pub pause: Duration,
     /// A problem that did not invalidate the backup, such as a failure to remove old backups.
     pub warning: Option<String>,
-    /// Why this backup was not captured together with the backups of the other volumes of its
-    /// group, although their settings allow that.
+    /// Why this backup was not captured at the same instant as the backups of the other volumes in
+    /// its consistency group, although their settings allow that.
     #[serde(default, with = "Added::<9, 29>")]
     pub split: Option<String>,
     /// The repository of the earlier backups was not found, so this is the first backup in a new
@@ -463,8 +468,8 @@ pub struct Operation {
     /// Whether the primary node is unreachable and its tasks were given up, either on the
     /// operator's confirmation or because their fencing deadline passed.
     pub is_holder_off: bool,
-    /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`:
-    /// the newest.
+    /// For [`DataSource::Copy`]: the btrfs snapshot that all volumes of the consistency group have
+    /// in common. `None` means the newest snapshot.
     #[serde(default, with = "Setting::<9, 7>")]
     pub snapshot: Option<u128>,
     /// The epoch after the switch. Set only if the switch must skip epochs that exist on a disk but
@@ -491,7 +496,7 @@ pub enum DataSource {
     Local(LocalData),
 }
 
-/// Which backup of a repository is meant.
+/// Selects one backup in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupChoice {
     /// The name of the volume that was backed up.
@@ -501,8 +506,8 @@ pub struct BackupChoice {
     pub volume_id: Option<VolumeId>,
     /// The restic snapshot id, or a prefix of it.
     pub snapshot: Option<String>,
-    /// Chooses the newest backup that is not after this time. With neither this nor `snapshot`, the
-    /// newest of all is chosen.
+    /// Selects the newest backup made at or before this time. If neither this nor `snapshot` is
+    /// set, the newest backup is selected.
     pub at: Option<Timestamp>,
 }
 
@@ -516,7 +521,8 @@ pub enum Step {
     /// No task runs. The primary node sends the final incremental transfer, which is verified. Only
     /// [`DataSource::Holder`] has this step.
     Finishing,
-    /// The switch is made. The new primary node puts the staged data in place.
+    /// The switch to the new data has been committed. The new primary node is moving the staged
+    /// data into place.
     Activating,
 }
 
@@ -549,13 +555,13 @@ pub struct FormerData {
     /// time here, their former data is from the same instant.
     #[serde(default, with = "Added::<9, 13>")]
     pub replaced_at: Option<Timestamp>,
-    /// The data is this snapshot of the node's standby copy, which was newer than the primary
-    /// node's.
+    /// Set if the former data is a snapshot of the node's standby copy that was newer than the
+    /// primary node's data. The value is the snapshot's id.
     #[serde(default, with = "Added::<10, 291>")]
     pub copy_snapshot: Option<u128>,
 }
 
-/// What becomes of [`FormerData`].
+/// Whether [`FormerData`] is kept or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
     /// The former data may hold writes that are nowhere else, so only the user removes it.

@@ -1,15 +1,15 @@
-//! What a node reports about its support for volumes.
+//! A node's report of the volume features that it supports.
 
 use crate::codec::Added;
 use serde::{Deserialize, Serialize};
 
-/// What a node can do with volumes.
+/// The volume features that a node supports.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeSupport {
     pub btrfs: BtrfsSupport,
-    /// The volume plugins that it has found, sorted by name.
+    /// The volume plugins that the node has found, sorted by name.
     pub plugins: Vec<VolumePlugin>,
-    /// `None`: the node does not say.
+    /// The backup programs installed on the node. `None` if the node does not report them.
     #[serde(default, with = "Added::<9, 40>")]
     pub programs: Option<Programs>,
 }

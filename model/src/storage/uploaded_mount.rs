@@ -1,5 +1,5 @@
-//! The cluster's names for uploaded bind mounts and data directories, and the copies that tasks
-//! write to. See docs/reference/bind-mounts.md.
+//! The cluster's names for uploaded bind mounts and data directories, and the nodes' writable
+//! copies of uploaded files. See docs/reference/bind-mounts.md.
 //!
 //! A path is written as `.`, `./a/b`, `../a` or `~/a`. A data directory becomes a volume. Uploaded
 //! files become an image of the stack, which tasks mount. The volume's or image's name is derived
@@ -26,8 +26,8 @@ pub const VOLUME_KEY_PREFIX: &str = "dir-";
 
 /// The name prefix of a local volume that contains a node's copy of an uploaded bind mount.
 const COPY_PREFIX: &str = "files.";
-/// The number of hash digits at the end of the name of the local volume with a node's copy of
-/// files.
+/// The number of hash digits that end the name of a local volume containing a node's copy of
+/// uploaded files.
 const COPY_DIGITS: usize = 24;
 
 /// The name of the only top-level entry in an uploaded bind mount's image. That entry is the
@@ -46,8 +46,8 @@ pub const BYTES_MAX: u64 = 256 << 20;
 /// The maximum number of files and directories that one path may have.
 pub const ENTRIES_MAX: u64 = 200_000;
 
-/// The names of files and directories that are never sent, because they differ between two
-/// checkouts of one commit.
+/// The names of files and directories that are never uploaded, because they differ between two
+/// checkouts of the same commit.
 pub const LEFT_OUT: [&str; 2] = [".git", ".DS_Store"];
 
 /// The maximum number of a path's characters that appear in a name derived from the path.
@@ -71,18 +71,19 @@ pub struct ProjectCopy {
     pub slot: u64,
     /// The path at which the first task that used the copy mounted it.
     pub target: String,
-    /// When the node last got a task that could write to it.
+    /// When the node was last assigned a task that could write to the copy.
     pub used_at: Timestamp,
-    /// The writes that the node has found in the copy, and when the leader first heard of them.
+    /// The writes that the node has found in the copy, and when they were first reported to the
+    /// leader.
     pub written: Option<(Written, Timestamp)>,
 }
 
-/// What tasks have written to a copy.
+/// Describes the writes that tasks have made to a node's copy of an uploaded bind mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
-    /// The copy is that of a single file.
+    /// The uploaded bind mount is a single file, and it was written to.
     File,
-    /// The copy is that of a directory, and this is one of the written files in it.
+    /// The uploaded bind mount is a directory. The value is the path of one written file in it.
     #[serde(rename = "InFolder")]
     InDirectory(String),
 }
@@ -141,7 +142,8 @@ impl NodeQuery for FindWrittenCopies {
     }
 }
 
-/// The key that the volume of a directory has in its stack, such as `dir-db.data` for `./db/data`.
+/// Returns the key of a data directory's volume within its stack, such as `dir-db.data` for
+/// `./db/data`.
 pub fn volume_key(path: &str) -> String {
     let is_plain = |rest: &&str| {
         rest.len() <= SHOWN_CHARS_MAX
@@ -153,7 +155,7 @@ pub fn volume_key(path: &str) -> String {
     }
 }
 
-/// The repository of the images with the files at `path`.
+/// Returns the repository name for the images that contain the files uploaded from `path`.
 pub fn repository(stack: &str, path: &str) -> String {
     format!("{REGISTRY}/{}/{FILES_DIRECTORY}{}", part_for(stack), unique_words(path, path, 8))
 }

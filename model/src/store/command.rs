@@ -17,9 +17,9 @@ pub const ACTIONS_PER_COMMAND_MAX: usize = 2_000;
 /// One Raft entry: applied as a whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// The leader's wall clock when it proposed.
+    /// The leader's wall-clock time when it proposed the entry.
     pub time: Timestamp,
-    /// The user who asked for it. `None` if the cluster acts automatically.
+    /// The user who requested the change. `None` if the cluster acts automatically.
     pub author: Option<Arc<Author>>,
     /// The changes, in order.
     pub actions: Vec<StoreAction>,
@@ -41,8 +41,8 @@ pub enum StoreAction {
         /// The object version on which the decision to delete was based.
         version: Option<Version>,
     },
-    /// Binds a task to a node. Refused when the task has changed, or the node no longer takes
-    /// tasks.
+    /// Assigns a task to a node. Rejected if the task has changed, or if the node has stopped
+    /// accepting tasks.
     Assign {
         /// The task, which must be `PENDING`.
         task_id: TaskId,
@@ -55,33 +55,34 @@ pub enum StoreAction {
         /// rejected if any of them is in use.
         endpoints: Vec<Endpoint>,
     },
-    /// Moves the desired state of a task forward; a move back is ignored.
+    /// Advances the desired state of a task. A change to an earlier state is ignored.
     SetDesired { task_id: TaskId, desired: TaskState },
     /// Records a task status reported by an agent. Ignored if the state is earlier than the stored
     /// state, or if the task is unknown.
     SetTaskStatus { task_id: TaskId, status: Box<TaskStatus> },
-    /// Liveness of a node; an unknown node is ignored.
+    /// Records a node's liveness status. Ignored if the node is unknown.
     SetNodeStatus {
         node_id: NodeId,
         status: NodeStatus,
         /// The node's description, if it has changed.
         description: Option<Box<NodeDescription>>,
     },
-    /// A node's certificate was issued with this role, or it entered or left Raft.
+    /// Records that a node's certificate was issued with this role, or that the node joined or left
+    /// Raft.
     SetNodeRole {
         node_id: NodeId,
-        /// The role that it now has.
+        /// The node's new role.
         role: NodeRole,
         /// The node's membership in Raft.
         manager: Option<ManagerStatus>,
     },
-    /// The node announced a restart.
+    /// Records that the node has announced a restart, during which it must not be declared down.
     SetNodeHold {
         node_id: NodeId,
         /// The node is not declared down before this time. `None` ends the hold.
         until: Option<Timestamp>,
     },
-    /// The node reports which volumes it has.
+    /// Records the volumes that the node reports as existing on its disk.
     SetVolumesMaterialized { node_id: NodeId, names: Vec<String> },
     /// Counts one use of a join token.
     UseJoinToken { role: NodeRole },
@@ -95,8 +96,9 @@ pub enum StoreAction {
     /// Records that every node supports this feature level, so leaders may propose entries that
     /// require it.
     RaiseFeatureLevel(u32),
-    /// Asks a task to stop, and records that [it is given up](crate::Task::is_given_up). Refused
-    /// unless its node is down. An unknown task is ignored.
+    /// Tells a task to stop, and records that the leader has [stopped waiting for
+    /// it](crate::Task::is_given_up). Rejected unless the task's node is down. Ignored if the task
+    /// is unknown.
     GiveUp { task_id: TaskId },
 }
 
@@ -122,12 +124,12 @@ impl StoreAction {
     }
 }
 
-/// The result of `apply`: the same on every manager.
+/// The result of applying a Raft entry. It is the same on every manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Every action took effect.
     Applied {
-        /// The version that changed objects now have.
+        /// The new version of the changed objects.
         version: Version,
     },
     /// Nothing took effect.
@@ -153,14 +155,14 @@ pub enum Rejection {
     Exists(ObjectKey),
     #[error("the name `{name}` is in use by {kind} `{holder}`")]
     NameTaken {
-        /// `service`, `node`, `volume`.
+        /// The kind of object, such as `service`, `node` or `volume`.
         kind: String,
         name: String,
         /// Id of the object that has the name.
         holder: String,
     },
-    /// The placement no longer fits.
-    #[error("task `{task_id}` no longer fits node `{node_id}`: {reason}")]
+    /// The task can't be placed on the chosen node any more.
+    #[error("task `{task_id}` no longer fits on node `{node_id}`: {reason}")]
     DoesNotFit { task_id: TaskId, node_id: NodeId, reason: String },
     /// The join token expired or was used up in the meantime.
     #[error("the join token is used up")]

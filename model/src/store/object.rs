@@ -81,14 +81,14 @@ pub trait StoreObject: Debug + Clone + PartialEq {
     /// The key among objects of this kind.
     type Id: Debug + Copy + Ord;
 
-    /// The word for this kind in messages.
+    /// The name of this kind of object in messages.
     const KIND: &'static str;
 
     fn id(&self) -> Self::Id;
 
     fn key(&self) -> ObjectKey;
 
-    /// The id inside `key`; `None` for a key of another kind.
+    /// Returns the id inside `key`, or `None` if the key is for another kind of object.
     fn id_in(key: ObjectKey) -> Option<Self::Id>;
 
     fn meta(&self) -> &Meta;
@@ -96,7 +96,8 @@ pub trait StoreObject: Debug + Clone + PartialEq {
     fn meta_mut(&mut self) -> &mut Meta;
 }
 
-/// The type of a single key field, or a tuple for any other number of them.
+/// Expands to an object's id type: the type of the key field if there is exactly one, and a tuple
+/// otherwise.
 macro_rules! id_type {
     ($id:ty) => { $id };
     ($($id:ty),*) => { ($($id),*) };

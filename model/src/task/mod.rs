@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The states of a task, in lifecycle order. The observed state never moves backwards.
 ///
-/// Desired states are only `Ready`, `Running`, `Shutdown` and `Remove`.
+/// Only `Ready`, `Running`, `Shutdown` and `Remove` are used as desired states.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -28,7 +28,7 @@ pub enum TaskState {
     /// Made by an orchestrator.
     #[default]
     New,
-    /// Resources allocated; waits for a node.
+    /// The task's resources are allocated, and it is waiting to be assigned to a node.
     Pending,
     /// Bound to a node by the scheduler.
     Assigned,
@@ -50,7 +50,7 @@ pub enum TaskState {
     Failed,
     /// The task never started, because its node could not create it.
     Rejected,
-    /// Desired only: stop, then delete the record.
+    /// Used only as a desired state: stop the task, then delete its record.
     Remove,
     /// The task's node has been unreachable for so long that the task's outcome will never be
     /// known.
@@ -76,7 +76,7 @@ impl TaskState {
         Self::Orphaned,
     ];
 
-    /// The word in Docker's API.
+    /// Returns the state's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -150,7 +150,8 @@ pub enum ExitCause {
     /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says
     /// which.
     Faulty,
-    /// The container was fenced, or its daemon or machine went down. The program is not to blame.
+    /// The container was fenced, or its daemon or machine went down. The exit was not caused by the
+    /// program.
     Interrupted,
 }
 
@@ -170,7 +171,7 @@ impl ExitRecord {
     /// update watches the task. Managers read this text, so it must never change.
     pub const LOST_READINESS: &str = "lost readiness during the update: ";
 
-    /// The node stopped the container because it failed a check.
+    /// Whether the node stopped the container because it failed a health check or a probe.
     pub fn is_unhealthy(&self) -> bool {
         let beginnings = [Self::UNHEALTHY, Self::NOT_LIVE, Self::LOST_READINESS];
         self.cause == ExitCause::Faulty && beginnings.iter().any(|it| self.reason.starts_with(it))
@@ -181,7 +182,8 @@ impl ExitRecord {
         self.exit_code == 0 && matches!(self.cause, ExitCause::Unknown | ExitCause::Program)
     }
 
-    /// The container failed, and not because of its node or the cluster.
+    /// Whether the container failed for a reason of its own, rather than because of its node or the
+    /// cluster.
     pub const fn is_crash(&self) -> bool {
         !self.is_success() && !matches!(self.cause, ExitCause::Interrupted)
     }
@@ -206,9 +208,9 @@ pub struct Refusal {
     pub filter: RefusalKind,
     /// The reason in words, such as `insufficient memory on 3 nodes`.
     pub reason: String,
-    /// The change that would help: `free 200 MiB on node b, or lower --reserve-memory`.
+    /// A suggested fix, such as `free 200 MiB on node b, or lower --reserve-memory`.
     pub fix: String,
-    /// How many nodes the filter refused.
+    /// The number of nodes that were rejected for this reason.
     pub nodes: u32,
 }
 
@@ -233,11 +235,11 @@ pub enum RefusalKind {
     Resources,
     HostPort,
     MaxReplicas,
-    /// A node fits, but a network has no address for the task.
+    /// A node is eligible, but one of the task's networks has no free address.
     Address,
     /// The node is nearly out of disk.
     Disk,
-    /// A rule of `--near` or `--apart`.
+    /// An affinity (`--near`) or anti-affinity (`--apart`) rule excludes the node.
     Affinity,
 }
 
@@ -309,7 +311,7 @@ pub struct TaskStatus {
     pub container: Option<ContainerStatus>,
     /// Host ports in use, with the numbers that were chosen.
     pub ports: Vec<PortConfig>,
-    /// Why the task has no node. The list is empty once it has one.
+    /// Why the task has not been assigned to a node. The list is empty once the task is assigned.
     pub refusals: Vec<Refusal>,
     /// The image bytes that the node has received while preparing the task. Only the increase
     /// matters: it distinguishes a slow pull from a stuck pull.
@@ -325,18 +327,19 @@ pub struct TaskStatus {
     /// The ports in [`Task::tcp_targets`] on which the task's container listens, sorted.
     #[serde(default, with = "Added::<11, 102>")]
     pub listening_ports: Vec<u16>,
-    /// The anonymous volumes of its newest container. Only a task with [`Lifecycle::Compose`]
-    /// reports them.
+    /// The anonymous volumes of the task's newest container. Only a task with
+    /// [`Lifecycle::Compose`] reports them.
     #[serde(default, with = "Added::<10, 102>")]
     pub anonymous_volumes: Vec<AnonymousVolume>,
     /// The last out-of-memory kill in any of the task's containers.
     #[serde(default, with = "Added::<10, 400>")]
     pub memory_kill: Option<MemoryKill>,
-    /// For how long the task has served. Only a task with [`Task::proof_times`] reports it.
+    /// Whether the task has served for the minimum healthy time or for the whole monitor window.
+    /// Only a task with [`Task::proof_times`] reports this.
     #[serde(default, with = "Added::<11, 1>")]
     pub proof: Proof,
-    /// The node has sent SIGKILL, and the container has not ended. Its processes run no code of
-    /// their own any more, but a write that is stuck in the kernel may still complete.
+    /// Whether the container has not ended although the node has sent SIGKILL. Its processes can't
+    /// run their own code any more, but a write that is stuck in the kernel may still complete.
     #[serde(default, with = "Added::<11, 159>")]
     pub is_unkillable: bool,
 }
@@ -350,21 +353,22 @@ pub const NESTED_VOLUMES_MAX: usize = 8;
 pub struct NestedVolume {
     /// The absolute path in the container.
     pub target: String,
-    /// Its name on the node: hexadecimal digits.
+    /// The volume's name on the node, which consists of hexadecimal digits.
     pub name: String,
 }
 
 impl TaskStatus {
-    /// The message of a task that has left the rotation after its monitor window. Managers read
-    /// this text, so it must never change.
+    /// The status message of a task that has left load-balancer rotation after its monitor window.
+    /// Managers match on this text, so it must never change.
     pub const UNREADY: &str = "not ready";
-    /// The message of a task that is back in the rotation after it had left. Managers read this
-    /// text, so it must never change.
+    /// The status message of a task that has returned to load-balancer rotation. Managers match on
+    /// this text, so it must never change.
     pub const READY_AGAIN: &str = "ready again";
     /// The message of a task that can't start before a manager has sent its files. This text must
     /// never change.
     pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
-    /// The prefix of the error of a task that runs and does not serve. This text must never change.
+    /// The prefix of the error of a task that is running but not ready. This text must never
+    /// change.
     pub const UNREADY_BECAUSE: &str = "not ready: ";
 
     /// Whether the task has neither crashed nor left the rotation. If this is true and the task is
@@ -373,21 +377,21 @@ impl TaskStatus {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
 
-    /// Whether the task does not serve, and the last [`EXITS_KEPT_MAX`] of its containers have all
-    /// crashed.
+    /// Whether the task is in a crash loop: it is not serving, and its last [`EXITS_KEPT_MAX`]
+    /// containers have all crashed.
     pub fn only_crashes(&self) -> bool {
         !self.ready && self.exits.iter().filter(|exit| exit.is_crash()).count() == EXITS_KEPT_MAX
     }
 
-    /// Whether the container has left the rotation before. If so, its monitor window is over, no
-    /// matter how recent this status is.
+    /// Whether the container has left load-balancer rotation before. If so, the task's monitor
+    /// window is over, no matter how recent this status is.
     pub fn has_flapped(&self) -> bool {
         self.message == Self::UNREADY || self.message == Self::READY_AGAIN
     }
 }
 
-/// Maximum number of exits that a status carries. The node keeps as many ended containers of a
-/// task, for their logs.
+/// The maximum number of exits in a task's status. The node keeps the same number of the task's
+/// exited containers, for their logs.
 pub const EXITS_KEPT_MAX: usize = 5;
 
 /// A volume that a task mounts on its node.
@@ -417,7 +421,7 @@ impl VolumeAttachment {
 pub struct AwaitedPorts {
     /// Sorted, and not empty.
     pub ports: Vec<u16>,
-    /// If this is false, one of the ports is enough.
+    /// Whether the task must listen on all of the ports. If false, any one of them is enough.
     pub needs_all: bool,
     /// The timeout after which the task counts as ready even without these ports. With `None`, the
     /// task waits until its update fails.
@@ -432,7 +436,7 @@ pub struct Task {
     pub service_id: ServiceId,
     /// Name of the service when the task was made.
     pub service_name: String,
-    /// Slot from 1; 0 for a global service.
+    /// The task's slot number, starting at 1. It is 0 for a global service.
     pub slot: u64,
     /// The task's node, chosen by the scheduler, or by the orchestrator for a global service.
     pub node_id: Option<NodeId>,
@@ -440,7 +444,7 @@ pub struct Task {
     pub spec: Arc<TaskSpec>,
     /// The [`crate::Service::spec_version`] that the task was made from.
     pub spec_version: u64,
-    /// Ports that it publishes.
+    /// The ports that the task publishes.
     pub ports: Vec<PortConfig>,
     /// What the node does with the task when it can't reach the managers.
     pub on_partition: OnPartition,
@@ -455,8 +459,8 @@ pub struct Task {
     /// first failure counts as a failure of the update, and the node does not restart the task
     /// locally.
     pub monitor_ns: Option<u64>,
-    /// The task does not start before this time. The restart policy's delay sets it. An orphaned
-    /// task has [another use](Self::unexpired_fence) for it.
+    /// The earliest time at which the task may start, derived from the restart policy's delay. For
+    /// an orphaned task, the field has [another meaning](Self::unexpired_fence).
     pub not_before: Option<Timestamp>,
     /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
     pub of_job: bool,
@@ -469,11 +473,13 @@ pub struct Task {
     /// Whether the service had routes when the task was created. If so, the task needs an address
     /// that proxies can reach.
     pub routed: bool,
-    /// Set if the task runs one command for a client, and is no replica of its service.
+    /// Set if this is a one-off task, which runs one command for a client and is not a replica of
+    /// its service.
     #[serde(default, with = "Setting::<9, 321>")]
     pub one_off: Option<OneOff>,
-    /// Each new container of the task is ready only once it accepts connections on these TCP ports,
-    /// which are sorted. Unless an update is monitoring the task, any one of the ports is enough.
+    /// The sorted TCP ports on which each new container of the task must accept connections before
+    /// it is ready. While an update monitors the task, all ports are required; otherwise any one is
+    /// enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
     /// The ports that the task must listen on before it first becomes ready, because the task that
@@ -541,7 +547,8 @@ impl Task {
         }
     }
 
-    /// The host name of its containers. If it is empty, each container gets the engine's default.
+    /// Returns the host name for the task's containers. If it is empty, each container gets the
+    /// engine's default.
     pub fn hostname(&self) -> String {
         let own = &self.spec.container.hostname;
         let is_of_slot = own.is_empty()
@@ -607,8 +614,8 @@ impl Task {
             && self.status.state >= TaskState::Assigned
     }
 
-    /// Whether the task keeps running after a drain's timeout has passed, because nothing would
-    /// restart its work.
+    /// Whether the task keeps running after the timeout of a node drain has passed. That applies to
+    /// tasks whose work nothing would restart.
     pub fn outlasts_drain(&self) -> bool {
         self.runs_at_most_once() || self.one_off.is_some()
     }

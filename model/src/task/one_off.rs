@@ -1,8 +1,8 @@
 //! One-off tasks, created by `svc run`. Each runs one command with a service's settings, for as
 //! long as its client stays connected.
 //!
-//! Such a task is no replica. It has the slot of a replica only so that it finds that replica's
-//! volumes. Its node creates the container, and its client starts it. See
+//! A one-off task is not a replica. It has a replica's slot number only so that it gets that
+//! replica's volumes. The node creates the container, and the client starts it. See
 //! docs/reference/task-access.md.
 
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 /// The settings of a one-off task that are not part of its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OneOff {
-    /// The user accepts that other tasks write its volumes meanwhile.
+    /// Whether the user allows other tasks to write the one-off task's volumes while it runs.
     pub shares_volumes: bool,
-    /// The rows and columns that its terminal starts with.
+    /// The initial rows and columns of the task's terminal.
     pub terminal_size: Option<(u16, u16)>,
 }
 
@@ -23,7 +23,8 @@ pub struct OneOffSpec {
     pub args: Vec<String>,
     /// Replaces the entrypoint. An empty list removes it.
     pub entrypoint: Option<Vec<String>>,
-    /// `KEY=value`, taken literally. Each replaces a variable of the service.
+    /// Environment variables as `KEY=value`, taken literally. Each overrides the service's variable
+    /// of the same name.
     pub env: Vec<String>,
     pub user: Option<String>,
     pub dir: Option<String>,

@@ -19,11 +19,11 @@ pub enum Priority {
     WithData,
 }
 
-/// The last time that the kernel has killed a process of a container for lack of memory. The
-/// container may have survived that.
+/// The last out-of-memory kill of a process in a container. The container may have survived the
+/// kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryKill {
-    /// When the node has noticed it.
+    /// When the node detected the kill.
     pub at: Timestamp,
     pub shortage: Shortage,
 }
@@ -31,7 +31,7 @@ pub struct MemoryKill {
 /// Which limit was reached at a [`MemoryKill`], or when a container could not start a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
-    /// The container has a limit, and its shim or its node is too old to report whether the
+    /// The container has a limit, but its shim or its node is too old to report whether the
     /// container reached that limit or the whole machine was exhausted.
     Unknown,
     /// The container's own limit.
@@ -48,7 +48,7 @@ impl Shortage {
         if limit_bytes > 0 { Self::Unknown } else { Self::Server }
     }
 
-    /// The word in events.
+    /// Returns the name used in events.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -65,9 +65,9 @@ impl Shortage {
     /// Returns the closing clause of a user-facing message about the kill.
     pub const fn clause(self) -> &'static str {
         match self {
-            Self::Unknown => "its limit or its server was full",
+            Self::Unknown => "either its limit was reached or its node ran out of memory",
             Self::Limit => "its limit was reached",
-            Self::Server => "its server was full",
+            Self::Server => "its node ran out of memory",
         }
     }
 }

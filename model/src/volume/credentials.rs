@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 pub const PASSWORD: &str = "RESTIC_PASSWORD";
 /// The variable with a line of `known_hosts` for an SFTP server.
 pub const SSH_KNOWN_HOSTS: &str = "SSH_KNOWN_HOSTS";
-/// The variable with the user's name at a REST server.
+/// The variable with the user name for a restic REST server.
 pub const REST_USERNAME: &str = "RESTIC_REST_USERNAME";
-/// The variable with the user's password at a REST server.
+/// The variable with the password for a restic REST server.
 pub const REST_PASSWORD: &str = "RESTIC_REST_PASSWORD";
 
 /// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run
@@ -29,7 +29,7 @@ pub const VARIABLES: [&str; 8] = [
 /// The credentials of a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
-    /// Always has [`PASSWORD`].
+    /// The environment variables for restic. They always include [`PASSWORD`].
     pub variables: Redacted<BTreeMap<String, String>>,
     /// The private key for an SFTP server, in PEM form.
     pub ssh_key: Option<Redacted<String>>,
@@ -39,13 +39,13 @@ pub struct Credentials {
 /// so it reveals nothing about the secret's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {}",
+    "it must have a line {PASSWORD}=…, and each line must be NAME=VALUE, where NAME is one of {}",
     VARIABLES.join(", ")
 )]
 pub struct InvalidCredentials;
 
 impl Credentials {
-    /// Reads lines of the form `NAME=VALUE`, which a private key in PEM form may follow.
+    /// Parses lines of the form `NAME=VALUE`, optionally followed by a private key in PEM form.
     ///
     /// # Errors
     ///

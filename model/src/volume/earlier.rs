@@ -1,4 +1,4 @@
-//! The backups that a deployment finds under the names of its new volumes.
+//! Lookup of existing backups that have the same names as a deployment's new volumes.
 //!
 //! As with a restore, the leader never reads a repository itself. It replies with the backup lists
 //! that it needs. The caller fetches those lists from nodes, and then resubmits the version.
@@ -17,7 +17,7 @@ pub type EarlierLists = BTreeMap<String, Result<Vec<ListedBackup>, RpcError>>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halt {
     Needs(Vec<Lookup>),
-    /// The user has to choose. Each line is about a volume.
+    /// The user must make a choice first. Each message concerns one volume.
     Choice(Vec<String>),
 }
 
@@ -25,7 +25,7 @@ pub enum Halt {
 /// to a manager's daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookup {
-    /// The node that the volume would be on.
+    /// The node on which the volume would be created.
     pub node_id: NodeId,
     pub query: BackupQuery,
 }

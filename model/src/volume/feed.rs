@@ -1,4 +1,5 @@
-//! The stream about volumes between a node and the leader ([`crate::rpc::Method::VolumeFeed`]).
+//! The stream over which a node and the leader exchange volume instructions and reports
+//! ([`crate::rpc::Method::VolumeFeed`]).
 //!
 //! Both sides send their whole state, at the start and after each change, so a lost message or a
 //! new leader needs no special recovery. A node derives what to do from the [`Volume`]s alone.
@@ -39,26 +40,29 @@ pub struct VolumeOrder {
     pub volume: Volume,
     /// The other nodes that the volume's record refers to.
     pub peers: Vec<Peer>,
-    /// Sent only to the primary node, while a backup or a check is pending.
+    /// The credentials of the backup repository. Sent only to the primary node, while a backup or a
+    /// check is pending.
     pub backup_credentials: Option<Credentials>,
     /// Whether this backup may create its repository. Only one of the pending backups for a
     /// location may do so, because two concurrent runs of `restic init` leave a repository with
     /// keys that don't open it.
     pub may_create_repository: bool,
-    /// Sent only to the target of a restore, while it stages the backup.
+    /// The credentials of the repository to restore from. Sent only to the target node of a
+    /// restore, while it stages the backup.
     pub restore_credentials: Option<Credentials>,
-    /// Only for the node that runs the volume's restore test.
+    /// The instructions for the volume's restore test. Sent only to the node that runs the test.
     #[serde(default, with = "Added::<9, 44>")]
     #[serde(rename = "rehearsal")]
     pub restore_test: Option<Box<RestoreTestOrder>>,
-    /// Every node understands a move that sends snapshots instead of files.
+    /// Whether every node supports moving a volume by sending snapshots instead of files.
     #[serde(default, with = "Added::<9, 83>")]
     pub may_move_snapshots: bool,
     /// The other volumes in the consistency group. Sent only to the primary node, while a backup is
     /// pending.
     #[serde(default, with = "Added::<9, 32>")]
     pub backup_group: Vec<GroupMember>,
-    /// Only for a standby: for images that it still lacks, the credentials of their registry.
+    /// The registry credentials for the images that the node has yet to fetch. Sent only to a
+    /// standby.
     #[serde(default, with = "Added::<10, 300>")]
     pub registry_auths: Vec<(String, Redacted<String>)>,
     /// Why no backup may be removed. Sent only to the primary node, while a backup or a check is
@@ -80,12 +84,12 @@ pub struct GroupMember {
     pub takes_part: bool,
 }
 
-/// What a node needs for a restore test.
+/// The instructions that a node needs to run a restore test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "RehearsalOrder")]
 pub struct RestoreTestOrder {
     pub id: OperationId,
-    /// A shell command.
+    /// The shell command that verifies the restored data.
     pub command: String,
     /// A task of the service, used as the template for the test's container.
     pub task: Task,
@@ -94,7 +98,7 @@ pub struct RestoreTestOrder {
     /// The volume under test, followed by the other volumes in its consistency group that the task
     /// mounts.
     pub parts: Vec<RestoreTestPart>,
-    /// The disk space that the backups of the node's own volumes need for their temporary copies.
+    /// The disk space that the node needs for temporary copies when it backs up its own volumes.
     #[serde(rename = "backup_room_bytes")]
     pub backup_space_bytes: u64,
 }
@@ -122,7 +126,7 @@ pub struct Peer {
     pub key: Option<KeyDigest>,
 }
 
-/// One frame from a node.
+/// One message of volume reports from a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeReports {
     pub reports: Vec<VolumeReport>,
@@ -142,29 +146,30 @@ pub struct VolumeReport {
     pub volume_id: VolumeId,
     /// The epoch of the instructions that this report responds to.
     pub epoch: u64,
-    /// From the primary node, once the data of this epoch is in place. This ends
+    /// Reported by the primary node once the data of this epoch is in place. This report ends
     /// [`super::Step::Activating`].
     pub held: Option<Held>,
     /// From a node with a standby copy: the age of its newest complete copy, rounded up.
     pub copy_age: Option<Duration>,
     /// From a node with a standby copy: why the copy is not being updated.
     pub copy_problem: Option<String>,
-    /// From the target of an operation. A primary node that sends the data may report
-    /// [`Progress::Failed`] too.
+    /// The operation's progress, reported by its target node. A primary node that sends the data
+    /// may also report [`Progress::Failed`].
     pub operation: Option<(OperationId, Progress)>,
-    /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no
-    /// such data any more.
+    /// The node's data from earlier epochs. Each entry has the epoch and the name of the local
+    /// volume that retains the data, or `None` if the data is gone.
     pub former: Vec<(u64, Option<String>)>,
     /// From a node with a standby copy: the ids of its snapshots, the newest first. There are two
     /// at most.
     #[serde(default, with = "Added::<9, 8>")]
     pub copy_snapshots: Vec<u128>,
-    /// From the node that runs a restore test, once it has removed the temporary volumes.
+    /// The result of a restore test, reported by the node that ran it once the temporary volumes
+    /// are removed.
     #[serde(default, with = "Added::<9, 45>")]
     #[serde(rename = "rehearsal")]
     pub restore_test: Option<(OperationId, RestoreTestOutcome)>,
-    /// From the primary node or a node with a standby copy: how its btrfs image of the volume lacks
-    /// free space.
+    /// From the primary node or a node with a standby copy: the free space shortage in its btrfs
+    /// image of the volume, if any.
     #[serde(default, with = "Added::<9, 82>")]
     pub shortage: Option<Shortage>,
     /// From a node with a standby copy: the epoch in which the copy was made. Version 0.1.0 does
@@ -175,16 +180,16 @@ pub struct VolumeReport {
     /// it lacks.
     #[serde(default, with = "Added::<9, 936>")]
     pub missing_bind: Option<String>,
-    /// From a node with a standby copy: a part of it can't be read.
+    /// From a node with a standby copy: whether part of the copy is unreadable.
     #[serde(default, with = "Added::<9, 938>")]
     pub is_copy_damaged: bool,
-    /// From a node with a standby copy: the serial of the transfer that delivered the copy. From a
-    /// primary node that was reverted to a snapshot: the serial of its last transfer to the standby
-    /// that has the newer copy.
+    /// From a node with a standby copy: the sequence number of the transfer that delivered the
+    /// copy. From a primary node that was reverted to a snapshot: the sequence number of its last
+    /// transfer to the standby that has the newer copy.
     #[serde(default, with = "Added::<10, 292>")]
     pub copy_serial: Option<Serial>,
-    /// From the primary node: a standby that has received a transfer that is not recorded on the
-    /// primary node's disk.
+    /// From the primary node: a standby whose copy is newer than the primary's data, because it
+    /// received a transfer that the primary's disk has no record of.
     #[serde(default, with = "Added::<10, 293>")]
     pub newer_copy: Option<NodeId>,
     /// From a node with a standby copy: the entries of the volume's `status.images` that the node
@@ -207,9 +212,10 @@ pub struct Held {
     pub is_fenced: bool,
     /// The result of the pending backup, or why it failed.
     pub backup: Option<(OperationId, Result<MadeBackup, ReportedError>)>,
-    /// Why the primary node can't send to a copy's node.
+    /// The standby nodes to which the primary node can't send its data, each with the reason.
     pub copy_problems: Vec<(NodeId, String)>,
-    /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
+    /// Why the last snapshots for the standby copies of the volume's consistency group were not
+    /// taken at the same instant.
     #[serde(default, with = "Added::<9, 9>")]
     pub freeze_problem: Option<String>,
     /// The result of the pending repository check, or why it produced no result.
@@ -245,7 +251,7 @@ pub enum Progress {
     Staged,
     /// The final incremental transfer has arrived, and is verified and synced.
     Finished,
-    /// No retry helps.
+    /// The operation has failed permanently: retrying would not help.
     Failed(String),
 }
 

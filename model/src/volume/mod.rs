@@ -37,7 +37,7 @@ pub struct SlotKey {
     pub slot: u64,
 }
 
-/// A slot as the user knows it, such as `db.1`. It stays the same when the service is removed and
+/// A slot's user-visible name, such as `db.1`. It stays the same when the service is removed and
 /// created again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotName {
@@ -51,11 +51,12 @@ pub struct SlotName {
 pub struct Volume {
     pub id: VolumeId,
     pub meta: Meta,
-    /// Unique on its node.
+    /// The volume's name, which is unique on its node.
     pub name: String,
     /// The primary node: the only node whose tasks may write the data.
     pub node_id: NodeId,
-    /// Starts at 1, and grows with each [`Operation`] that replaces the data or its primary node.
+    /// The volume's epoch. It starts at 1, and increases with each [`Operation`] that replaces the
+    /// data or changes the primary node.
     pub epoch: u64,
     /// `local`, or the name of a plugin.
     pub driver: String,
@@ -64,12 +65,12 @@ pub struct Volume {
     pub options: Labels,
     /// See [`Self::is_shared`].
     pub shared: bool,
-    /// Slots that run only where this volume is.
+    /// The slots that are bound to this volume. Their tasks run only on the volume's node.
     pub bound_slots: BTreeSet<SlotKey>,
     /// Whether the node has reported that the volume's directory exists. From then on, a task that
     /// finds the directory missing is rejected, instead of silently getting an empty one.
     pub materialized: bool,
-    /// The slots that have used it, including those of removed services; the oldest first.
+    /// The slots that have used the volume, oldest first, including slots of removed services.
     pub used_by: Vec<SlotName>,
     pub policy: VolumePolicy,
     /// The policy that the volume's services last declared in [`crate::ServiceSpec::volumes`]. A
@@ -82,16 +83,19 @@ pub struct Volume {
     pub stack: crate::RecordedStack,
 }
 
-/// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.
+/// The reason why a slot that is not bound to a volume yet must use an existing volume. Stronger
+/// reasons are listed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
     /// A slot of the same name has used the volume.
     SameSlot,
     /// A slot of another service is bound to the volume.
     InUse,
-    /// A slot of a removed service has used the volume, or it was restored before any slot used it.
+    /// A slot of a removed service has used the volume, or the volume was restored from a backup
+    /// before any slot used it.
     LeftBehind,
-    /// No slot is known to have used it, as with the volumes of a global service.
+    /// Only the name matches: no slot is known to have used the volume, as with the volumes of a
+    /// global service.
     SameName,
 }
 
@@ -196,8 +200,9 @@ impl Volume {
             || self.status.operation.as_ref().is_some_and(closes)
     }
 
-    /// Whether the volume's tasks are neither started nor stopped, because its data is conflicting.
-    /// This ends when an operation started by the operator has to stop the tasks.
+    /// Whether the volume's tasks are neither started nor stopped, because the volume's data is
+    /// conflicting. This state ends when an operation started by the operator needs to stop the
+    /// tasks.
     pub fn stands_still(&self) -> bool {
         let is_stopping = self
             .status
@@ -242,13 +247,14 @@ impl Volume {
         history
     }
 
-    /// The time between two restore tests of its backups. `None`: it has none.
+    /// Returns the interval between restore tests of the volume's backups, or `None` if the volume
+    /// has no restore tests.
     pub fn restore_test_period(&self) -> Option<Duration> {
         let policy = self.policy.backup.as_ref().filter(|policy| policy.verify.is_some())?;
         Some(policy.verify_every.unwrap_or(restore_test::VERIFY_EVERY_DEFAULT))
     }
 
-    /// The nodes with a whole copy, each with the time of that copy.
+    /// Returns the nodes that have a complete standby copy, each with the time of that copy.
     pub fn whole_copies(&self) -> impl Iterator<Item = (NodeId, Timestamp)> {
         self.status.copies.iter().filter_map(|copy| Some((copy.node_id, copy.as_of?)))
     }
@@ -260,7 +266,7 @@ impl Volume {
         Some((is_sound, self.whole_copy_on(node_id)?.as_of?))
     }
 
-    /// The copy on this node, if it is whole.
+    /// Returns the standby copy on this node, if it is complete.
     pub fn whole_copy_on(&self, node_id: NodeId) -> Option<&status::StandbyCopy> {
         self.status.copies.iter().find(|copy| copy.node_id == node_id && copy.as_of.is_some())
     }
@@ -277,12 +283,12 @@ impl Volume {
         self.epoch > 1 || self.status.awaits_data
     }
 
-    /// The layout that the target of an operation gives the data.
+    /// Returns the layout in which an operation's target node must store the data.
     pub fn wanted_layout(&self) -> Layout {
         if self.policy.needs_snapshots() { Layout::Btrfs } else { Layout::Directory }
     }
 
-    /// Whether a slot of this service is bound to it.
+    /// Whether a slot of this service is bound to the volume.
     pub fn is_bound_to(&self, service_id: ServiceId) -> bool {
         let slot = |slot| SlotKey { service_id, slot };
         self.bound_slots.range(slot(u64::MIN)..=slot(u64::MAX)).next().is_some()

@@ -29,13 +29,13 @@ pub fn declaration<'a>(
 }
 
 impl TaskSpec {
-    /// Names of the named volumes that it mounts for writing.
+    /// Returns the names of the named volumes that the task mounts for writing.
     pub fn written_volumes(&self) -> impl Iterator<Item = &str> {
         self.named_volumes().filter(|name| self.writes(name))
     }
 
-    /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no
-    /// data.
+    /// Returns the host paths that the task mounts for writing. Sockets are excluded, because they
+    /// contain no data.
     pub fn written_paths(&self) -> impl Iterator<Item = &str> {
         let of_data = MountContent::HostPath { is_socket: false, is_declared_empty: false };
         let mounts = self.container.mounts.iter();
@@ -46,7 +46,8 @@ impl TaskSpec {
         })
     }
 
-    /// Whether `path` is one of the [`Self::written_paths`], however it is spelled.
+    /// Whether `path` is one of the [`Self::written_paths`], ignoring differences in how the path
+    /// is written.
     pub fn writes_path(&self, path: &str) -> bool {
         self.written_paths().any(|own| Path::new(own) == Path::new(path))
     }

@@ -19,14 +19,14 @@ pub enum RepositoryLocation<'a> {
     },
 }
 
-/// Why a location names no repository.
+/// Why a string is not a valid repository location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PlaceError {
     #[error("it is too long, or has a control character")]
     Text,
     #[error("a directory can't be `/`, or have `..` in its path")]
     Directory,
-    #[error("the S3 keys belong in the secret")]
+    #[error("put the S3 keys in the secret, not in the repository's location")]
     KeysInLocation,
     #[error("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`")]
     S3,

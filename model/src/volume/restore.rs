@@ -1,5 +1,5 @@
-//! The parts of [`crate::control::request::RestoreVolumes`], and the reading of one file of a
-//! backup.
+//! The types used by [`crate::control::request::RestoreVolumes`], and the query that reads a single
+//! file from a backup.
 //!
 //! The leader never reads a repository itself. It replies with the backup lists that it needs. The
 //! caller fetches those lists from a node, and then repeats the request.
@@ -18,32 +18,34 @@ pub const LISTED_BACKUPS_MAX: usize = 60_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedVolume {
     pub name: String,
-    /// `None`: the cluster has no volume of that name.
+    /// The volume's id. `None` if the cluster has no volume with that name.
     pub id: Option<VolumeId>,
 }
 
 /// What is to be restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
-    /// The volume, with the others of its group.
+    /// Restore the volume and the other volumes in its consistency group.
     Group(NamedVolume),
-    /// The volume, without the others of its group.
+    /// Restore only this volume, without the rest of its consistency group.
     Only(NamedVolume),
-    /// A backup of one volume, into another.
+    /// Restore a backup of the `source` volume into the `target` volume.
     Into { source: NamedVolume, target: NamedVolume },
     /// Restore nothing. The caller only wants to know which backup of the volume a restore would
     /// use.
     Choice(NamedVolume),
-    /// Each volume of the repository that the cluster lacks, or whose data is lost.
+    /// Restore every volume in the repository that is missing from the cluster, or whose data is
+    /// lost.
     All,
 }
 
-/// Which backup is taken.
+/// Selects which backup is restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Pick {
-    /// The last backup that the cluster knows, unless the repository has newer ones.
+    /// The last backup that the cluster has recorded, provided that the repository has no newer
+    /// backup.
     Undisputed,
-    /// The last backup that the cluster knows, even if the repository has newer ones.
+    /// The last backup that the cluster has recorded, even if the repository has newer backups.
     Known,
     /// The newest backup that has the volume's id and no timestamp in the future.
     Newest,
@@ -51,7 +53,7 @@ pub enum Pick {
     Snapshot(String),
 }
 
-/// A part of a repository.
+/// Identifies a list of backups: those in a repository, for one volume or for all volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListKey {
     pub repository: Repository,
@@ -59,7 +61,7 @@ pub struct ListKey {
     pub volume: Option<String>,
 }
 
-/// The backups in a part of a repository, as a node has read them.
+/// A list of backups that a node has read from a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupList {
     pub key: ListKey,
@@ -77,15 +79,15 @@ pub enum RestoreAnswer {
     },
     Decided {
         decisions: Vec<Decision>,
-        /// What else the user should know, in whole sentences.
+        /// Additional notes for the user, as complete sentences.
         notes: Vec<String>,
     },
 }
 
-/// What becomes of one volume.
+/// The leader's decision for one volume of a restore request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// Its restore is under way.
+    /// The volume's restore is in progress.
     Begun {
         volume: String,
         volume_id: VolumeId,
@@ -114,7 +116,7 @@ pub struct FileQuery {
     pub credentials: Credentials,
     /// The whole id of restic's snapshot.
     pub snapshot: String,
-    /// Relative to the volume.
+    /// The file's path, relative to the root of the volume.
     pub path: String,
 }
 
@@ -122,6 +124,7 @@ pub struct FileQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FilePart {
     Bytes(Vec<u8>),
-    /// restic has read and checked the whole file. A stream that ends without this is broken.
+    /// Marks that restic has read and verified the whole file. A stream that ends without this
+    /// frame is incomplete.
     End,
 }

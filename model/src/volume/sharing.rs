@@ -22,7 +22,7 @@ pub fn is_local_driver(driver: &str) -> bool {
     matches!(driver, "" | "local")
 }
 
-/// Whether these settings of a volume say that it is the same on all nodes.
+/// Whether a volume's options or labels declare it as shared storage that is the same on all nodes.
 pub fn is_declared(options: &Labels, labels: &Labels) -> bool {
     labels.contains_key(LABEL)
         || options.get("type").is_some_and(|kind| NETWORK_TYPES.contains(&kind.as_str()))
@@ -62,7 +62,7 @@ impl Mount {
 }
 
 impl ServiceSpec {
-    /// Whether the spec says `x-one-writer: false` of the volume.
+    /// Whether the spec sets `x-one-writer: false` for the volume.
     pub fn declares_many_writers(&self, volume: &str) -> bool {
         let policy = self.volumes.get(volume);
         policy.is_some_and(|policy| policy.off.contains(&super::Protection::OneWriter))
@@ -82,8 +82,8 @@ impl ServiceSpec {
             && written.any(|bind| bind.data() == Some(BindData::Shared))
     }
 
-    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks
-    /// never move.
+    /// Returns the mounts whose volume must have only one writer, assuming that the volume is
+    /// shared. A global service has no such mounts, because its tasks never move to another node.
     pub fn one_writer_mounts(&self) -> impl Iterator<Item = &Mount> {
         self.task.container.mounts.iter().filter(|mount| match self.mode {
             ServiceMode::Replicated { replicas } => mount.has_one_writer(replicas <= 1),

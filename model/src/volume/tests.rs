@@ -1,4 +1,5 @@
-//! When a volume is open to tasks, which slot it belongs to, and who must be fenced for it.
+//! Tests for when tasks may use a volume, which slot a volume belongs to, and which tasks must be
+//! fenced because of it.
 
 use super::found::Doubt;
 use super::status::{BackupRecord, FormerData, MadeBackup, StandbyCopy};
@@ -262,7 +263,7 @@ fn volume(change: impl FnOnce(&mut Volume)) -> Volume {
     volume
 }
 
-/// A volume on its way to node 2.
+/// Returns a volume that is being moved to node 2, with the operation at `step`.
 fn moving(step: Step, change: impl FnOnce(&mut Operation)) -> Volume {
     let mut operation = Operation {
         id: OperationId::from_bits(1),
@@ -287,7 +288,8 @@ fn bound_to(service_id: ServiceId) -> Volume {
     volume(|volume| volume.bound_slots = [SlotKey { service_id, slot: 2 }].into())
 }
 
-/// The claim of `db.1`, and the number of volumes that it is for.
+/// Returns the claim that slot `db.1` has on `volumes`, and the number of volumes that the claim
+/// covers.
 fn claim(volumes: &[Volume]) -> Option<(Claim, usize)> {
     let found = claimed(volumes.iter(), SlotKey { service_id: DB, slot: 1 }, "db");
     found.map(|(claim, volumes)| (claim, volumes.len()))

@@ -38,15 +38,16 @@ pub const STARTS_MAX: usize = 8;
 /// The maximum number of announcements that are queued while waiting for a session.
 const ANNOUNCEMENTS_MAX: usize = 4;
 
-/// How long an announcement may take: there may be no manager to receive it.
+/// The timeout for sending an announcement. It is needed because there may be no manager to receive
+/// the announcement.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a node that is being drained is checked for remaining tasks.
 const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// How long a shutdown waits for the other nodes to stop sending new connections to this node's
-/// tasks. The managers may have to wait for the lease of a node that has just died, so this timeout
-/// is longer than that lease.
+/// tasks. The managers may first have to wait for the lease of a node that has just died to expire,
+/// so this timeout is longer than that lease.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a shutdown waits for the managers to store the last statuses.
@@ -62,7 +63,7 @@ pub struct AgentOptions {
     /// The managers to try if none is saved on disk: those specified when the node joined, or this
     /// node itself.
     pub seeds: Vec<ManagerPeer>,
-    /// Where assignments are kept.
+    /// The persistent storage for the node's assignments.
     pub disk: Arc<dyn AgentDisk>,
     pub runtime: Arc<dyn TaskRuntime>,
     /// The node's multi-host networking, or `None` if it has none.
@@ -111,8 +112,8 @@ impl std::fmt::Debug for AgentHandle {
 }
 
 impl Agent {
-    /// Resumes from the record on disk and the containers that actually run, and looks for the
-    /// leader.
+    /// Starts the agent. It resumes from the record on disk and from the containers that are
+    /// actually running, and then looks for the leader.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -286,8 +287,8 @@ impl AgentHandle {
     }
 
     async fn tell(&self, announcement: Announcement) -> bool {
-        // If the session ends, it drops `done`. The announcement is then sent again, to the next
-        // session.
+        // If the session with the leader ends, `done` is dropped. The announcement is then sent
+        // again in the next session.
         loop {
             let (done, finished) = oneshot::channel();
             let sent = self.announcements.send((announcement, done)).await.is_ok();
@@ -330,14 +331,15 @@ impl AgentHandle {
         });
     }
 
-    /// Tells the managers who has filled this node's disk lately.
+    /// Reports to the managers which services and containers have recently filled this node's disk.
     pub fn describe_fillers(&self, fillers: &[shoal_model::cluster::node::DiskFiller]) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.disk_fillers, fillers.to_vec()) != fillers
         });
     }
 
-    /// Tells the managers which published ports other programs of this machine use.
+    /// Reports to the managers which published ports are already in use by other programs on this
+    /// machine.
     pub fn describe_taken_ports(&self, ports: &[(shoal_model::spec::Protocol, u16)]) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.taken_ports, ports.to_vec()) != ports
@@ -392,7 +394,8 @@ impl AgentHandle {
         self.role.clone()
     }
 
-    /// Whether managers are reached.
+    /// Returns a receiver for the state of this node's session, which shows whether a manager is
+    /// reachable.
     pub fn session_state(&self) -> watch::Receiver<SessionState> {
         self.state.clone()
     }
@@ -403,12 +406,13 @@ impl AgentHandle {
         crate::presence::leaders(self.session_state())
     }
 
-    /// The managers, the last leader first.
+    /// Returns the known managers, starting with the most recent leader.
     pub fn managers(&self) -> Vec<ManagerPeer> {
         self.tasks.managers().list()
     }
 
-    /// Ends once [`Self::managers`] has changed after this call, or the agent is gone.
+    /// Returns a future that completes when [`Self::managers`] changes after this call, or when the
+    /// agent is gone.
     pub fn managers_changed(&self) -> BoxFuture<'static, ()> {
         let mut list = self.tasks.managers().subscribe();
         Box::pin(async move { drop(list.changed().await) })
@@ -426,7 +430,7 @@ impl AgentHandle {
         ids.filter_map(|id| reports.get(id).map(|status| (id, status))).collect()
     }
 
-    /// Waits until no task runs here any more, nor is about to.
+    /// Waits until no task is running or about to run on this node.
     pub async fn emptied(&self) {
         let ended = |(_, status): &(TaskId, TaskStatus)| status.state.is_terminal();
         while !self.statuses().iter().all(ended) {
@@ -434,12 +438,13 @@ impl AgentHandle {
         }
     }
 
-    /// The lease that limits how long tasks that must stop on a partition may run.
+    /// Returns the node's lease, which limits how long fenced tasks may keep running during a
+    /// partition.
     pub fn lease(&self) -> Option<Grant> {
         self.tasks.shared().lease.grant()
     }
 
-    /// Ends the agent. The containers live on, and the next agent finds them.
+    /// Stops the agent. The containers keep running, and the next agent adopts them.
     pub async fn shutdown(&self) {
         self.cancel.cancel();
         self.tasks.ended().await;

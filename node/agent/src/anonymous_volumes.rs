@@ -14,7 +14,8 @@ use std::time::UNIX_EPOCH;
 /// The maximum number of directory entries examined when checking a volume for data.
 const ENTRIES_MAX: usize = 2_000;
 
-/// The container's anonymous volumes for the task's status, before any search for data.
+/// Returns the container's anonymous volumes for the task's status. They have not been searched for
+/// data yet, so `has_data` is false.
 pub(crate) fn of(info: &ContainerInfo) -> Vec<AnonymousVolume> {
     let describe = |point: &MountPoint| AnonymousVolume {
         target: point.target.clone(),
@@ -52,8 +53,8 @@ pub(crate) async fn kept(
     Ok(free.map(|point| (point.target.clone(), point.name.clone())).collect())
 }
 
-/// Returns the anonymous volumes of a slot's earlier containers whose target path is covered by a
-/// non-anonymous mount in the newest container.
+/// Returns the anonymous volumes of a slot's earlier containers that are hidden in the newest
+/// container, because a non-anonymous mount covers their target path.
 fn covered(mut of_slot: Vec<&ContainerInfo>) -> Vec<&MountPoint> {
     of_slot.sort_by_key(|info| std::cmp::Reverse(info.created));
     let newest = of_slot.first().into_iter().flat_map(|info| info.mounts.iter());
@@ -100,8 +101,8 @@ fn has_file_since(root: PathBuf, since: Timestamp) -> bool {
     false
 }
 
-/// The container's anonymous volumes. One on a device or with a plugin is left out, because its
-/// data is elsewhere.
+/// Returns the container's anonymous volumes. Volumes backed by a device or a plugin are excluded,
+/// because their data is stored elsewhere.
 fn points(info: &ContainerInfo) -> impl Iterator<Item = &MountPoint> {
     info.mounts.iter().filter(|point| point.anonymous && !point.has_device)
 }

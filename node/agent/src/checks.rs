@@ -1,5 +1,5 @@
-//! One probe of a container. Connections are made from the container's network namespace, and only
-//! to itself.
+//! Runs a single probe against a container. Connections are opened from inside the container's
+//! network namespace, and only to the container itself.
 //!
 //! The container's responses are untrusted: their size is limited, and redirects are never
 //! followed.
@@ -127,7 +127,7 @@ fn of_command(exit_code: i32, output: &str) -> Finding {
     }
 }
 
-/// Why a probe by gRPC has failed.
+/// Why a gRPC probe has failed.
 #[derive(Debug, thiserror::Error)]
 enum GrpcError {
     #[error(transparent)]
@@ -142,7 +142,7 @@ enum GrpcError {
     NoHealthService,
     #[error("gRPC status {status}")]
     Status { status: u32 },
-    #[error("the answer is not gRPC")]
+    #[error("the response is not gRPC")]
     NotGrpc,
 }
 

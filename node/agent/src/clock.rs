@@ -2,7 +2,8 @@
 
 use shoal_model::Timestamp;
 
-/// The clocks that the agent needs beside tokio's. Simulation injects its own.
+/// The clocks that the agent needs in addition to tokio's. The simulation injects its own
+/// implementation.
 pub trait AgentClock: Send + Sync + 'static {
     /// The wall clock.
     fn now(&self) -> Timestamp;

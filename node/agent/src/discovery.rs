@@ -1,4 +1,4 @@
-//! What a proxy such as Traefik learns about a task's container from Docker's API.
+//! The details of a task's container that a proxy such as Traefik discovers through Docker's API.
 //!
 //! Unless labels configure it otherwise, such a proxy connects to any of the container's addresses,
 //! on the lowest exposed port. Files written for Compose rely on this behavior.
@@ -8,8 +8,8 @@ use shoal_model::spec::lifecycle::Lifecycle;
 use shoal_model::{NetworkId, Task};
 use std::collections::BTreeSet;
 
-/// The most exposed ports that are taken from a spec. A container lists each port of a range, so
-/// only the beginning of a wide range is shown.
+/// The maximum number of exposed ports taken from a spec. A container lists each port of a range
+/// separately, so a wide range is truncated.
 const EXPOSED_PORTS_MAX: usize = 1_024;
 
 /// The ports that the container declares in addition to those of its image.

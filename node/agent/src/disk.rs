@@ -22,9 +22,11 @@ pub struct TaskRecord {
     pub task: Task,
     /// The status as last observed on this node.
     pub status: TaskStatus,
-    /// The managers have dropped the record; the task's local leftovers must be removed.
+    /// Whether the managers have deleted the task, so that its remaining local resources must be
+    /// removed.
     pub forgotten: bool,
-    /// The task's configs, if a volume binds it to this node and it has no secrets.
+    /// The task's configs. They are saved only if a volume pins the task to this node and the task
+    /// has no secrets.
     pub configs: Option<Arc<TaskFiles>>,
 }
 
@@ -42,7 +44,7 @@ pub(crate) fn keeps_configs(task: &Task) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentRecord {
     pub tasks: Vec<TaskRecord>,
-    /// Managers, the last leader first.
+    /// The known managers, starting with the most recent leader.
     pub managers: Vec<ManagerPeer>,
     /// The store version at which the list of managers was current.
     pub managers_as_of: shoal_model::Version,
@@ -66,10 +68,10 @@ pub enum DiskError {
         err: io::Error,
     },
     /// The record can't be encoded.
-    #[error("the agent's record can't be encoded")]
+    #[error("failed to encode the agent's assignment record")]
     Record(#[source] CodecError),
-    /// The blocking thread was lost.
-    #[error("the write of the agent's record was interrupted")]
+    /// The blocking thread that performed the write ended without a result.
+    #[error("writing the agent's assignment record was interrupted")]
     Cut,
 }
 
@@ -129,7 +131,8 @@ impl AgentRecord {
     }
 }
 
-/// A file that is replaced by rename: `<data-root>/agent/assignments`.
+/// Stores the agent's record in the file `<data-root>/agent/assignments`, which is replaced
+/// atomically by renaming.
 #[derive(Debug, Clone)]
 pub struct FileDisk {
     path: PathBuf,

@@ -116,14 +116,17 @@ impl EngineRuntime {
             for used in &mut references {
                 let ids = map.users.to_host(used.uid).zip(map.groups.to_host(used.gid));
                 (used.uid, used.gid) = ids.ok_or_else(|| RuntimeError::Rejected {
-                    reason: format!("the owner of `{}` is outside of userns-remap", used.name),
+                    reason: format!(
+                        "the owner of `{}` is outside the ID range of userns-remap",
+                        used.name
+                    ),
                 })?;
             }
         }
         self.with_files(task.id, move |dir| dir.hand_over(&references)).await
     }
 
-    /// Fetches an image as for a task, unless the node has it.
+    /// Fetches an image in the same way as for a task, unless the node already has it.
     ///
     /// # Errors
     /// Fails if neither another node nor the registry provides the image.
@@ -198,10 +201,10 @@ impl EngineRuntime {
                 Err(err) if err.kind() == ErrorKind::NotFound => {
                     let name = &volume.name;
                     let reason = format!(
-                        "volume `{name}` has data on record but is missing on this node; it is \
-                         not recreated automatically: use `shoal volume adopt {name}` for data that \
-                         `shoal volume ls --cluster` lists, `shoal volume restore {name}`, or \
-                         `shoal volume reset {name}` for an empty one"
+                        "volume `{name}` is recorded as having data but is missing on this node; \
+                         it is not recreated automatically: use `shoal volume adopt {name}` for \
+                         data that `shoal volume ls --cluster` lists, `shoal volume restore \
+                         {name}` for a backup, or `shoal volume reset {name}` for an empty volume"
                     );
                     return Err(RuntimeError::Rejected { reason });
                 }
@@ -225,7 +228,8 @@ impl EngineRuntime {
     async fn fence(&self, id: ContainerId, fencing: Option<Fencing>) -> Result<(), RuntimeError> {
         match self.engine.renew_fencing(&id.to_string(), fencing).await {
             Ok(()) => Ok(()),
-            // The container has exited in the meantime, and its exit is about to be reported.
+            // The container has exited in the meantime, so there is nothing to fence. Its exit is
+            // about to be reported.
             Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(()),
             Err(err) => Err(error(err)),
         }
@@ -349,14 +353,15 @@ impl TaskRuntime for EngineRuntime {
             // The client of a one-off task starts the container once it is attached, so that no
             // output is lost and no command runs twice.
             return match info.state.status {
-                ContainerStatus::Created => {
-                    Err(RuntimeError::Withheld { reason: "waiting for its client".to_owned() })
-                }
+                ContainerStatus::Created => Err(RuntimeError::Withheld {
+                    reason: "waiting for its client to attach".to_owned(),
+                }),
                 _ => Ok(running(&info)),
             };
         }
-        // Check first whether the volumes are available to the container. A task may wait a long
-        // time for its volume, and each failed start would cost a shim process and a write.
+        // Check that the container's volumes are available before trying to start it. A task may
+        // wait a long time for its volume, and each failed start would cost a shim process and a
+        // write.
         self.engine.check_volume_gates(&id.to_string()).await.map_err(error)?;
         match self.engine.start_container(&id.to_string()).await {
             Ok(()) => {}
@@ -417,7 +422,8 @@ impl TaskRuntime for EngineRuntime {
                 _ = &mut ended => {}
                 kill = &mut killed => return Ok(ContainerChange::Killed(kill)),
                 event = stream.next() => {
-                    // Missed events end the stream: resubscribe and check the state.
+                    // The event stream ends if events were missed. In that case, resubscribe and
+                    // check the container's state again.
                     if !matches!(event, Some(Ok(_))) {
                         events = None;
                     }
@@ -540,7 +546,7 @@ fn running(info: &ContainerInfo) -> Running {
         .iter()
         .map(|port| PortConfig {
             name: String::new(),
-            // A service has no ports of other protocols.
+            // Anything but UDP is TCP, because services support no other protocol.
             protocol: if port.container.protocol == Protocol::Udp.into() {
                 Protocol::Udp
             } else {
@@ -748,7 +754,7 @@ fn port_bindings(ports: &[PortConfig]) -> BTreeMap<ContainerPort, Vec<PortBindin
     bindings
 }
 
-/// `IP name…` as in /etc/hosts becomes `name:IP` for each name.
+/// Converts /etc/hosts lines of the form `IP name…` into one `name:IP` entry for each name.
 fn extra_hosts(lines: &[String]) -> Result<Vec<String>, RuntimeError> {
     let mut hosts = Vec::new();
     for line in lines {

@@ -1,5 +1,5 @@
-//! A task's node resources other than its limits: its CPU weight, devices, generic resources, and
-//! tuned interfaces.
+//! Configures the node resources that a task uses, other than its limits: its CPU weight, devices,
+//! generic resources, and network interface settings.
 
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;
@@ -8,8 +8,8 @@ use shoal_model::primitives::resources::generic_needs;
 use shoal_model::spec::NodeNetwork;
 use shoal_model::spec::device::Device;
 
-/// Adds the task's hardware to the configuration of its container. The managers have validated all
-/// texts.
+/// Adds the task's hardware settings to its container's configuration. The managers have already
+/// validated all of the strings.
 pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     let spec = &task.spec.container;
     let host = &mut config.host;
@@ -34,8 +34,8 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     }
     if task.spec.node_network == Some(NodeNetwork::Host) {
         host.network_mode = NetworkMode::Host;
-        // The program listens directly on the node, so nothing is forwarded. Its published ports
-        // only keep the scheduler from putting two such tasks on one node.
+        // On the host network, the program listens directly on the node, so no port is forwarded.
+        // The published ports only keep the scheduler from placing two such tasks on one node.
         host.port_bindings.clear();
     }
     // Local networks get the first interface numbers, so the other networks are numbered after

@@ -79,12 +79,12 @@ impl Lease {
         });
     }
 
-    /// The newest grant, if there was one since the start.
+    /// Returns the newest grant, or `None` if the agent has received none since it started.
     pub fn grant(&self) -> Option<Grant> {
         *self.0.borrow()
     }
 
-    /// The deadline that fenced containers are given.
+    /// Returns the time at which fenced containers are killed unless the lease is renewed.
     pub fn deadline(&self) -> Option<u64> {
         self.grant().map(|grant| grant.kill_at_ns)
     }
@@ -94,7 +94,7 @@ impl Lease {
         self.grant().is_some_and(|grant| grant.is_alive(now_ns))
     }
 
-    /// Follows renewals.
+    /// Returns a receiver that is notified of each lease renewal.
     pub fn subscribe(&self) -> watch::Receiver<Option<Grant>> {
         self.0.subscribe()
     }
@@ -109,7 +109,8 @@ impl Lease {
             {
                 // The next renewal tries again; if none succeeds, the container dies at its
                 // deadline.
-                warn!(container_id = %id, err = %err, "the deadline of a container was not renewed");
+                warn!(container_id = %id, err = %err, "failed to renew the fencing deadline of a \
+                     container");
             }
             if deadlines.changed().await.is_err() {
                 std::future::pending().await

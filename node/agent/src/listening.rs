@@ -14,14 +14,16 @@ const UDP: &str = "07";
 /// A UDP socket with this port or a higher one is assumed to be a client socket, such as a DNS
 /// resolver's.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
-/// How much of a UDP table is read, since a container controls how long it is.
+/// The maximum number of bytes read from the kernel's UDP socket table. The limit is needed because
+/// the container controls the table's length.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
-/// The most TCP listeners that are read from a table. A range of ports may have several each.
+/// The maximum number of TCP listeners read from a socket table. It is high because a container may
+/// listen on a range of ports, with several sockets for each port.
 const LISTENERS_MAX: usize = 16_384;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
-/// Returns when the container has a socket that others can reach, when it has ended, or after
-/// `limit`.
+/// Waits until the container listens on a non-loopback socket, until it exits, or until `limit` has
+/// elapsed.
 pub(crate) async fn wait(runtime: &dyn TaskRuntime, running: &Running, limit: Duration) {
     let start = Instant::now();
     while runtime.listeners(running).await.is_some_and(|listeners| listeners.is_empty) {
@@ -42,7 +44,7 @@ pub fn is_deaf(pid: u32) -> bool {
 pub(crate) fn read(pid: u32) -> Option<Listeners> {
     let open = |name: &str| File::open(format!("/proc/{pid}/net/{name}"));
     let tcp = |name| listeners(BufReader::new(open(name)?));
-    // A kernel without IPv6 has no tables for it.
+    // A kernel without IPv6 has no IPv6 socket tables, so a failure to read them is ignored.
     let tcp_ports = &tcp("tcp").ok()? | &tcp("tcp6").unwrap_or_default();
     let has_udp = |name| {
         let mut table = String::new();
@@ -53,7 +55,8 @@ pub(crate) fn read(pid: u32) -> Option<Listeners> {
     Some(Listeners { tcp_ports, is_empty })
 }
 
-/// The ports of the listeners at the beginning of a TCP table, without those on loopback.
+/// Returns the ports of the non-loopback listening sockets, which are listed at the beginning of a
+/// TCP socket table.
 fn listeners(table: impl BufRead) -> io::Result<BTreeSet<u16>> {
     let mut ports = BTreeSet::new();
     for line in table.lines().skip(1).take(LISTENERS_MAX) {
@@ -77,7 +80,8 @@ fn has_udp_server(table: &str) -> bool {
     })
 }
 
-/// The tables write an address as words of 32 bits in the machine's byte order.
+/// Parses an address and port from a socket table. The kernel writes the address as 32-bit words in
+/// native byte order.
 fn address(socket: &str) -> Option<(IpAddr, u16)> {
     let (ip, port) = socket.split_once(':')?;
     let bytes = hex::decode(ip).ok()?;

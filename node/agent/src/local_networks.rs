@@ -11,7 +11,7 @@ use shoal_model::primitives::error::chain;
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Cheap to clone.
+/// Serializes the creation and removal of this node's network instances. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LocalNetworks(Arc<Mutex<()>>);
 
@@ -68,7 +68,8 @@ impl LocalNetworks {
     }
 }
 
-/// Creates this node's instance of a cluster network. Fails if a network of the user has that name.
+/// Creates this node's instance of a cluster network. Fails if a user-created network already has
+/// that name.
 async fn make(engine: &EngineHandle, wanted: &LocalAttachment) -> Result<(), EngineError> {
     let id = wanted.network_id.to_string();
     let definition = wanted.definition.clone();

@@ -1,4 +1,4 @@
-//! What a node knows about one of its tasks, and how each event changes that.
+//! A node's local state for one of its tasks, and the state transition for each event.
 //!
 //! This is the pure part of the loop in `task`, which performs the I/O and passes the results in.
 //! The model checker calls the same functions with simulated containers.
@@ -19,39 +19,39 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::info;
 
-/// The reason of an exit that fencing caused.
+/// The exit reason reported for a container that was stopped by fencing.
 const FENCED: &str = "stopped because this node lost contact with the managers";
 
 /// The reason of an exit that happened because the machine or its daemon shut down.
 const REBOOTED: &str = "interrupted by a restart of its node";
 
-/// One reading of a node's two clocks.
+/// The current time, read from both the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
     pub instant: Instant,
     pub wall: Timestamp,
 }
 
-/// One task on its node.
+/// The local state of one task on the node that runs it.
 #[derive(Debug, Clone)]
 pub struct LocalTask {
     pub id: TaskId,
     /// The status to report.
     pub status: TaskStatus,
-    /// Why the container is not ready, while `status.err` says so.
+    /// The reason why the container is not ready. It is set while `status.err` reports that reason.
     pub unready: Option<String>,
     /// When the task first entered rotation. For a task that reports its healthy time (a proof),
     /// this is instead the start of the uninterrupted period of serving that this daemon has
     /// observed.
     pub served_since: Option<Instant>,
-    /// Whether an earlier daemon has seen the task's monitor window end.
+    /// Whether the task's monitor window had already ended before this daemon started.
     pub is_past_window: bool,
-    /// The task had to wait for its start, which means that it replaces another task.
+    /// Whether the task had to wait before starting, which means that it replaces another task.
     pub was_standby: bool,
     /// The task's newest container.
     pub held: Option<Held>,
-    /// Since when this daemon has waited for the running container to be healthy for the first
-    /// time.
+    /// The time at which this daemon began to wait for the running container to become healthy for
+    /// the first time.
     pub starting_since: Option<Instant>,
     /// The task's earlier containers, oldest first, which are kept for their logs. There are at
     /// most `EXITS_KEPT_MAX`.
@@ -72,7 +72,7 @@ pub struct Held {
 #[derive(Debug, Clone)]
 pub enum HeldState {
     Created,
-    /// `since` is `None` if an earlier daemon has started the container.
+    /// The container is running. `since` is `None` if an earlier daemon started it.
     Running {
         running: Running,
         since: Option<Instant>,
@@ -88,7 +88,7 @@ pub enum HeldState {
 #[derive(Debug)]
 pub struct Resumed {
     pub task: LocalTask,
-    /// Set if its container runs.
+    /// The initial probe state. Set if the task's container is running.
     pub probing: Option<Probing>,
     /// Old containers that are no longer kept, and must be removed.
     pub stale: Vec<ContainerId>,
@@ -117,7 +117,8 @@ impl LocalTask {
         let mut local = Self {
             id: task.id,
             history: History::resumed(status.restarts, status.at),
-            // A task that was restarted here had passed its monitor window, or had none.
+            // A task that has been restarted on this node must have passed its monitor window, or
+            // never had one.
             is_past_window: status.restarts > 0 || status.has_flapped(),
             unready: was_unready.then(String::new),
             served_since: status.ready.then(|| served_since.unwrap_or(now.instant)),
@@ -147,8 +148,8 @@ impl LocalTask {
             ContainerPhase::Exited(exit) => {
                 let state = HeldState::Running { running: Running::unchecked(0), since: None };
                 self.held = Some(Held { id, state });
-                // A reboot is not the program's fault, and the exit code that it caused says
-                // nothing.
+                // An exit caused by a reboot is not counted as a failure of the program, whatever
+                // its exit code.
                 let rebooted =
                     exit.interrupted && task.spec.restart.condition != RestartCondition::None;
                 let excuse = excuse(&exit, rebooted, has_lease);
@@ -198,7 +199,7 @@ impl LocalTask {
         self.held.as_ref().map(|held| held.id)
     }
 
-    /// Enters a state with its usual message.
+    /// Moves the task to `state`, with that state's default status message.
     pub fn enter(&mut self, state: TaskState, now: Now) {
         let message = match state {
             TaskState::Accepted => "accepted",
@@ -237,12 +238,12 @@ impl LocalTask {
         }
     }
 
-    /// A container was made for the task.
+    /// Records that a container was created for the task.
     pub fn created(&mut self, id: ContainerId) {
         self.held = Some(Held { id, state: HeldState::Created });
     }
 
-    /// The container has started.
+    /// Records that the container has started.
     pub fn started(&mut self, task: &Task, id: ContainerId, running: Running, now: Now) -> Probing {
         self.status.err.clear();
         let probing = self.hold_running(task, id, running, Some(now.instant), now);
@@ -456,8 +457,8 @@ impl LocalTask {
         self.forget_unreadiness();
         self.leave_rotation(task);
         self.status.container = Some(exit.status(id));
-        // A restarted daemon also finds exits that are recorded already, or that the managers asked
-        // for.
+        // Don't record the exit if it is already recorded, or if the managers requested it. A
+        // restarted daemon finds such exits too.
         let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
             return;
@@ -480,7 +481,8 @@ impl LocalTask {
         });
     }
 
-    /// The time at which the exited container may be replaced, if that is still ahead.
+    /// Returns the time at which the exited container may be replaced, or `None` if that time has
+    /// passed.
     pub fn wait_for_restart(&mut self, now: Now) -> Option<Instant> {
         let Some(Held { state: HeldState::Exited { restart_at, .. }, .. }) = self.held else {
             return None;
@@ -502,12 +504,12 @@ impl LocalTask {
         self.report(self.status.state, "restarting", None, now);
     }
 
-    /// The container is about to get its stop signal.
+    /// Records that the container is about to be sent its stop signal.
     pub const fn stopping(&mut self) {
         self.status.ready = false;
     }
 
-    /// The container has exited because the managers wanted it stopped.
+    /// Records that the container has exited after the managers requested a stop.
     pub fn stopped(&mut self, task: &Task, exit: &Exit, now: Now) {
         let Some(id) = self.container() else { return };
         self.status.container = Some(exit.status(id));

@@ -19,7 +19,7 @@ pub(crate) struct Managers {
 /// A list of managers, and the store version at which it was current.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Known {
-    /// The managers, the last leader first.
+    /// The managers, with the last known leader first.
     pub(crate) list: Vec<ManagerPeer>,
     pub(crate) as_of: Version,
 }
@@ -33,7 +33,8 @@ impl Managers {
         self.known.borrow().clone()
     }
 
-    /// The known managers. The list is empty until a manager has named any.
+    /// Returns the known managers. The list is empty until this node has received a list from a
+    /// manager.
     pub(crate) fn list(&self) -> Vec<ManagerPeer> {
         self.known.borrow().list.clone()
     }
@@ -61,7 +62,7 @@ impl Managers {
         if as_of >= known.as_of {
             self.replace(list, as_of);
         } else if is_pinned(&self.candidates()) {
-            tracing::debug!("ignoring the list of a manager that lags");
+            tracing::debug!("ignoring an outdated manager list from a lagging manager");
         } else if is_pinned(&list) {
             // A cluster never goes back from pinned to unpinned lists, so this pinned list can't be
             // older than ours. Its version is lower because the cluster was restored from a backup,
@@ -83,7 +84,8 @@ impl Managers {
         });
     }
 
-    /// Where to look for a session, the last leader first.
+    /// Returns the manager addresses to try when opening a session, with the last known leader
+    /// first.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.candidates().iter().map(|manager| manager.addr).collect()
     }
@@ -106,7 +108,7 @@ impl Managers {
     }
 }
 
-/// Appends those of `others` whose addresses `list` does not have.
+/// Appends each manager in `others` whose address is not yet in `list`.
 fn add_missing(list: &mut Vec<ManagerPeer>, others: &[ManagerPeer]) {
     for other in others {
         if list.iter().all(|manager| manager.addr != other.addr) {
@@ -149,12 +151,13 @@ mod tests {
         let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| peer(number, false));
         let managers = Managers::new(vec![first.clone()]);
         managers.replace(vec![second.clone(), third.clone(), first.clone()], Version(9));
-        // The first manager has lost its log, and replays the time when it was the only manager.
+        // Simulate the first manager losing its log and replaying old entries, from when it was the
+        // only manager. Its stale list must not remove the other managers.
         for version in [2, 3] {
             managers.redirect(vec![first.clone()], Version(version));
             assert_eq!(managers.list(), [first.clone(), second.clone(), third.clone()]);
         }
-        // A manager that lags may still know the new leader.
+        // A lagging manager may still know the new leader, so its stale list is merged in.
         managers.redirect(vec![fourth.clone(), first.clone()], Version(4));
         assert_eq!(managers.list(), [fourth.clone(), first, second, third]);
         managers.redirect(vec![fourth.clone()], Version(9));

@@ -36,9 +36,10 @@ pub(crate) async fn may_hold_data(info: &ContainerInfo) -> bool {
     shoal_spawn::spawn_blocking(move || !dirs.iter().all(is_empty)).await.unwrap_or(true)
 }
 
-/// Whether something other than the program has ended the run: a request to stop, or the machine.
+/// Whether the container was ended externally, by a stop request or by the machine, rather than by
+/// its own program.
 fn was_ended(info: &ContainerInfo) -> bool {
-    // 128 + SIGINT, SIGKILL and SIGTERM.
+    // These exit codes are 128 plus the signal numbers of SIGINT, SIGKILL and SIGTERM.
     let is_stopped = matches!(info.state.exit_code, 130 | 137 | 143) && !info.state.oom_killed;
     is_stopped || info.state.interrupted
 }

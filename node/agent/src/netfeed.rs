@@ -40,7 +40,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// The wait before retrying a state that could not be applied. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
-/// The longest wait before a state is applied again.
+/// The maximum wait before retrying a network state that could not be applied.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// How long task startup waits for the last saved state to be reapplied.
@@ -102,8 +102,8 @@ pub(crate) async fn follow_lease(
             None => FIRST_LEASE_WAIT.saturating_sub(started.elapsed()),
         };
         let live = !left.is_zero();
-        // Before the first lease nothing is known: the overlay keeps the value that the previous
-        // daemon left.
+        // Don't report a live lease before the first one is granted. Until then the overlay keeps
+        // the value that the previous daemon set.
         if sent != Some(live) && (deadline.is_some() || !live) {
             sink.lease(live).await;
             sent = Some(live);
@@ -131,7 +131,7 @@ pub(crate) struct FeedLoop {
 }
 
 impl FeedLoop {
-    /// Runs until it is dropped, or the session's loop is gone.
+    /// Runs the feed until this future is dropped or the session loop ends.
     pub(crate) async fn run(mut self) {
         loop {
             let mut session = self.session.clone();
@@ -284,7 +284,7 @@ async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
 struct Drain {
     /// The version that may be acknowledged now, if there is a new one.
     version: Option<Version>,
-    /// The tasks out of rotation that still have requests.
+    /// The tasks that are out of rotation but still have open requests.
     tasks: BTreeSet<TaskId>,
 }
 
@@ -315,9 +315,10 @@ struct OpenFeed<'a> {
     state: Option<NetState>,
     /// Whether the last update has been received completely.
     whole: bool,
-    /// Whether the state is newer than the one last given to the sink.
+    /// Whether `state` has changes that have not been passed to the sink yet.
     waiting: bool,
-    /// One state at a time: updates that arrive in the meantime are applied together.
+    /// The pending call to apply a state. Only one runs at a time, and updates that arrive in the
+    /// meantime are applied together afterwards.
     applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
     surveying: Option<BoxFuture<'a, Option<TrafficPollAnswer>>>,
     /// A version that has been applied, and is waiting to be processed by `draining`.
@@ -367,8 +368,7 @@ impl OpenFeed<'_> {
         self.whole = !more;
         if self.whole {
             self.waiting = true;
-            // The last failure may have been caused by the lack of this update, so there is no
-            // reason to wait.
+            // Cancel the retry back-off, because this update may fix the cause of the last failure.
             self.retry_at = None;
         }
         Ok(())
@@ -393,8 +393,8 @@ impl OpenFeed<'_> {
                     warn!(err, "failed to save the network state");
                 }
             };
-            // Saved before the managers are notified: a restarted daemon must not revert to an
-            // older state than others rely on.
+            // Save the state before acknowledging it to the managers, so that a restarted daemon
+            // never reverts to an older state than other nodes rely on.
             let (applied, ()) = tokio::join!(sink.apply(Arc::clone(&state)), keep);
             // Update the proxy second, so that the kernel already has a route to each new task.
             sink.route(state).await.and(applied)

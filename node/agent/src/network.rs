@@ -9,7 +9,7 @@ use shoal_model::{NodeId, TaskId, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Why the overlay could not do something; it may work later.
+/// A failure of an overlay operation. A retry may succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct SinkError {
@@ -40,7 +40,8 @@ pub trait NetworkSink: Send + Sync + 'static {
         None
     }
 
-    /// The answer of the node's proxy to the leader's poll; `None` if it runs none.
+    /// Returns the response of the node's proxy to the leader's traffic poll, or `None` if the node
+    /// runs no proxy.
     async fn traffic_poll(&self, _traffic_poll: TrafficPoll) -> Option<TrafficPollAnswer> {
         None
     }

@@ -10,7 +10,8 @@ use shoal_model::spec::lifecycle::Lifecycle;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The lines for /etc/hosts. A name gets the task's addresses in the first network that has it.
+/// Returns the task's entries for `/etc/hosts`. Each name maps to the task's addresses in the first
+/// network that has that name.
 pub(crate) fn of(task: &Task) -> Vec<(IpAddr, String)> {
     if task.spec.lifecycle != Lifecycle::Compose {
         return Vec::new();

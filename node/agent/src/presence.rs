@@ -1,4 +1,5 @@
-//! Whether this node is in touch with the managers, and how it announces an absence.
+//! Tracks whether this node is connected to the managers, and defines how it announces that it will
+//! be away.
 
 use shoal_model::messages::session::NodeMessage;
 use shoal_transport::Expect;
@@ -7,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Whether managers are reached.
+/// The state of this node's session with the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionState {
     /// There is no session, and the agent is looking for the leader.

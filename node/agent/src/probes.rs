@@ -1,5 +1,4 @@
-//! Probes one container for as long as it runs, and says whether it is ready and whether it is
-//! dead.
+//! Probes one container for as long as it runs, and reports its readiness and liveness.
 
 use crate::published_ports;
 use crate::route_ports::{self, RoutePorts};
@@ -33,24 +32,28 @@ pub struct Conclusion {
     pub unready: Option<String>,
     /// Why the liveness probe has declared the container dead.
     pub dead: Option<String>,
-    /// Why the ports of its routes keep the task out of rotation. Empty before the first attempt.
+    /// The reason why the task is out of rotation while a port of its routes is closed. Empty
+    /// before the first connection attempt.
     pub closed_port: Option<String>,
-    /// The task is awaited, and still has time to begin listening.
+    /// Whether other services are waiting for this task, and it is still within the time allowed
+    /// for it to start listening.
     pub is_opening: bool,
-    /// Why [`Task::awaited_ports`] keep the task out of rotation. Empty before the first reading.
+    /// The reason why the task is out of rotation while it waits for its [`Task::awaited_ports`].
+    /// Empty until the container's sockets have been read once.
     pub awaited_port: Option<String>,
-    /// See [`shoal_model::TaskStatus::listening_ports`]. `None` before the first reading.
+    /// See [`shoal_model::TaskStatus::listening_ports`]. `None` until the container's sockets have
+    /// been read once.
     pub listening_ports: Option<Vec<u16>>,
 }
 
 impl Conclusion {
-    /// Why a port keeps the task out of rotation.
+    /// Returns the reason if a closed port is keeping the task out of rotation.
     pub(crate) fn why_closed(&self) -> Option<&String> {
         self.closed_port.as_ref().or(self.awaited_port.as_ref())
     }
 
-    /// Why the readiness probe keeps the task out of rotation, or the health check if it has no
-    /// such probe. The reason is empty before the first result.
+    /// Returns the reason why the task is not ready, according to its readiness probe or, if it has
+    /// none, its health check. The reason is empty before the first result.
     pub(crate) fn why_unready(
         &self,
         spec: &TaskSpec,
@@ -59,7 +62,7 @@ impl Conclusion {
     ) -> Option<String> {
         match health {
             _ if spec.readiness.is_some() => self.unready.clone(),
-            _ if self.is_opening => Some("it listens on no port yet".to_owned()),
+            _ if self.is_opening => Some("it is not listening on any port yet".to_owned()),
             Health::Starting if !was_ready => Some(String::new()),
             Health::Unhealthy => Some("unhealthy".to_owned()),
             Health::Unchecked | Health::Starting | Health::Healthy => None,
@@ -70,12 +73,12 @@ impl Conclusion {
 /// The initial state for probing a running container.
 #[derive(Debug, Clone)]
 pub struct Probing {
-    /// The conclusion before any result.
+    /// The conclusion that applies until the first probe result arrives.
     pub first: Conclusion,
     /// Whether a previous daemon left the container in rotation. If so, it stays in rotation until
     /// a probe fails.
     was_ready: bool,
-    /// An update watches the task.
+    /// Whether a rolling update is monitoring the task.
     pub(crate) is_monitored: bool,
 }
 
@@ -96,7 +99,7 @@ impl Probing {
     }
 }
 
-/// The probes of one container. They end when this is dropped.
+/// The running probes of one container. Dropping this stops them.
 pub(crate) struct Probes {
     conclusion: watch::Receiver<Conclusion>,
     _loops: Vec<AbortOnDropHandle<()>>,
@@ -115,7 +118,8 @@ impl Probes {
         let awaited = task.awaited_ports.clone().filter(|_| first.awaited_port.is_some());
         let (sender, conclusion) = watch::channel(first);
         let loops = spec.probes().filter_map(|(kind, probe)| {
-            // The managers have rejected any check that does not parse.
+            // Parsing is not expected to fail, because the managers reject a spec with an invalid
+            // check.
             let mut prober = Prober::new(Check::parse(&probe.check)?, task.probe_host.as_ref());
             let mut evaluator = ProbeEvaluator::new(kind, probe.schedule(kind), was_ready);
             let runtime = Arc::clone(runtime);
@@ -232,7 +236,8 @@ impl Prober {
     }
 }
 
-/// Draws conclusions from the findings of one probe. Times count from the start of the probing.
+/// Derives readiness or liveness from the successive results of one probe. Times are relative to
+/// the start of probing.
 struct ProbeEvaluator {
     kind: ProbeKind,
     schedule: Schedule,
@@ -250,7 +255,7 @@ impl ProbeEvaluator {
         Self { kind, schedule, has_passed, failures: 0, passed_at: zero, reason_kept_until: zero }
     }
 
-    /// Returns whether the conclusion has changed.
+    /// Applies one probe result to `conclusion`, and returns whether `conclusion` has changed.
     fn take(&mut self, finding: Finding, now: Duration, conclusion: &mut Conclusion) -> bool {
         let before = conclusion.clone();
         let reason = match finding {
@@ -303,8 +308,9 @@ mod tests {
     use super::*;
     use shoal_model::spec::probe::Probe;
 
-    /// One finding a second: `+` passes, `?` is unknown, a letter fails for that reason. `.` is a
-    /// good conclusion.
+    /// Feeds the evaluator one result per second from `findings`: `+` passes, `?` is unknown, and a
+    /// letter fails with that letter as the reason. `expected` has the conclusion after each
+    /// result: the failure reason, or `.` if there is none.
     fn check(kind: ProbeKind, was_ready: bool, findings: &str, expected: &str) {
         let start_period_ms = if kind == ProbeKind::Liveness { 3_000 } else { 0 };
         let probe = Probe { retries: 2, start_period_ms, ..Probe::default() };

@@ -10,14 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The shortest pause between two readings. The pause grows with the container's age.
+/// The minimum interval between two reads of the container's sockets. The interval grows with the
+/// container's age.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
-/// The longest pause while the task waits for a port.
+/// The maximum interval between two reads of the container's sockets while the task is waiting for
+/// a port to open.
 const WAITING_PAUSE_MAX: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Tells `conclude` after each reading which of `targets` are open, and why the container is not
-/// ready. A port that closes later never takes the task out of rotation.
+/// Polls the container's sockets. After each poll, calls `conclude` with the `targets` that are
+/// open, and the reason if the container is not ready. A port that closes later never takes the
+/// task out of rotation.
 pub(crate) async fn watch(
     runtime: Arc<dyn TaskRuntime>,
     running: Running,
@@ -48,7 +51,7 @@ pub(crate) async fn watch(
     }
 }
 
-/// A port that the task still waits for.
+/// Returns a port that the task must still open before it is ready, if there is one.
 fn missing(awaited: &AwaitedPorts, open: Option<&BTreeSet<u16>>, age: Duration) -> Option<u16> {
     let is_open = |port: &u16| open.is_some_and(|open| open.contains(port));
     let is_over = awaited.limit_ms.is_some_and(|ms| age >= Duration::from_millis(ms))

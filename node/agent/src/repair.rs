@@ -1,5 +1,5 @@
-//! Decides the result of a container's exit: a fresh container on this node, or the end of the
-//! task.
+//! Decides what happens after a container exits: either a new container starts on this node, or the
+//! task ends.
 
 use shoal_model::spec::{RestartCondition, RestartPolicy};
 use shoal_model::{TaskState, Timestamp};
@@ -22,12 +22,12 @@ pub fn wait_after_filling(times: usize) -> Duration {
     BACK_OFF_MAX * (1_u32 << times.min(5))
 }
 
-/// The response to an exit.
+/// The action to take after a container exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitResponse {
     /// Start a fresh container after this wait.
     Restart(Duration),
-    /// The task ends in that state.
+    /// End the task with the given state.
     End(TaskState),
 }
 
@@ -45,7 +45,7 @@ pub struct History {
 pub struct End {
     /// Whether the exit code was zero, and the container was not stopped for being unhealthy.
     pub success: bool,
-    /// How long it ran.
+    /// How long the container ran.
     pub ran_for: Duration,
     pub at: Timestamp,
     /// Whether the monitor window of an update is open.
@@ -107,7 +107,7 @@ impl History {
         BACK_OFF_FIRST.saturating_mul(factor).min(BACK_OFF_MAX)
     }
 
-    /// Remembers a restart after `end`.
+    /// Records that the container was restarted after the exit `end`.
     pub fn restarted(&mut self, end: &End) {
         if end.excused {
             return;
@@ -119,8 +119,8 @@ impl History {
         self.restarts.push_back(end.at);
     }
 
-    /// A history of `count` restarts that happened at or before `at`, after a restart of the
-    /// daemon.
+    /// Rebuilds the history after a daemon restart, from a `count` of restarts that happened at or
+    /// before `at`.
     pub fn resumed(count: u32, at: Timestamp) -> Self {
         let kept = usize::try_from(count)
             .unwrap_or(RestartPolicy::ATTEMPTS_COUNTED_MAX)

@@ -32,7 +32,7 @@ struct Entry {
     acknowledged: bool,
 }
 
-/// A batch to send, and what to call when it is acknowledged.
+/// A batch of statuses to send, with the generation that an acknowledgement of the batch confirms.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) statuses: Vec<(TaskId, TaskStatus)>,
@@ -81,7 +81,7 @@ impl Reports {
         self.lock().statuses.values().all(|entry| entry.acknowledged)
     }
 
-    /// As many unacknowledged reports as fit in one message.
+    /// Returns a batch of as many unacknowledged statuses as fit in one message.
     pub(crate) fn batch(&self) -> Option<Batch> {
         let state = self.lock();
         let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! Waits until a new container takes connections at the ports of its routes.
+//! Waits until a new container accepts connections on the target ports of its routes.
 //!
 //! The ports are probed only until they are first open. A program that is slow to accept under load
 //! must not be taken out of rotation for that, because its load would move to the other replicas
@@ -57,9 +57,11 @@ async fn why_closed(runtime: &dyn TaskRuntime, id: ContainerId, port: u16) -> Op
     // Only the liveness probe tries loopback. Run it before the readiness probe, so that a port
     // that opens between the two probes is not reported as listening only on loopback.
     if probe(ProbeKind::Liveness).await != Finding::Passed {
-        return Some(format!("port {port} takes no connection"));
+        return Some(format!("port {port} does not accept connections"));
     }
     (probe(ProbeKind::Readiness).await != Finding::Passed).then(|| {
-        format!("it listens only on 127.0.0.1:{port}, which no request reaches: use 0.0.0.0")
+        format!(
+            "it listens only on 127.0.0.1:{port}, which requests can't reach: listen on 0.0.0.0"
+        )
     })
 }

@@ -1,4 +1,4 @@
-//! What the status of a task says about the runs of its containers.
+//! Helpers for the parts of a task's status that describe the runs of its containers.
 
 use crate::repair::End;
 use crate::runtime::Exit;
@@ -31,7 +31,7 @@ pub(crate) fn describe(exit: &Exit) -> String {
     }
 }
 
-/// The status that a task starts with here.
+/// Returns the initial status of a task that is new to this node.
 pub fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
     // An agent that has lost its records is also sent the tasks that failed long ago. Keep their
     // timestamps, so that they don't look like new failures.

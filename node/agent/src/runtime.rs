@@ -12,7 +12,7 @@ use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Why the runtime could not do something.
+/// An error from the container runtime.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
     /// The task can't run on this node as it is specified: no retry helps.
@@ -71,7 +71,8 @@ pub struct Running {
     /// Host ports, with the numbers that were chosen.
     pub ports: Vec<PortConfig>,
     pub health: Health,
-    /// It mounts a volume, by its spec or because its image declares one.
+    /// Whether the container mounts a volume, either from its spec or because its image declares
+    /// one.
     pub has_volumes: bool,
     /// See [`shoal_model::TaskStatus::nested_volumes`].
     pub nested_volumes: Vec<NestedVolume>,
@@ -80,7 +81,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// A container without ports, health check and volumes.
+    /// Creates the state of a running container that has no ports, health check or volumes.
     pub const fn unchecked(pid: u32) -> Self {
         Self {
             pid,
@@ -97,7 +98,7 @@ impl Running {
     }
 }
 
-/// The sockets of a container that others can reach. Those on loopback don't count.
+/// A container's listening sockets that are reachable from outside. Loopback sockets are excluded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listeners {
     pub tcp_ports: BTreeSet<u16>,
@@ -121,7 +122,8 @@ pub struct Exit {
     /// now.
     pub fenced: bool,
     pub at: Timestamp,
-    /// Why it could not be started or was killed; empty if nothing is known.
+    /// The reason why the container could not be started or was killed. Empty if no reason is
+    /// known.
     pub reason: String,
 }
 
@@ -141,12 +143,13 @@ pub enum ContainerPhase {
     Exited(Exit),
 }
 
-/// A container that was made for a task.
+/// An existing container that was created for a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub container_id: ContainerId,
     pub task_id: TaskId,
-    /// When the container was created. If a task has several, the newest one counts.
+    /// When the container was created. If a task has several containers, the newest is its current
+    /// one.
     pub created: Timestamp,
     pub phase: ContainerPhase,
 }
@@ -156,7 +159,8 @@ pub struct Found {
 pub enum ContainerChange {
     /// The container's health has changed.
     Health(Health),
-    /// The kernel has killed one of its processes, and the others run on.
+    /// The OOM killer has killed one of the container's processes, but the container is still
+    /// running.
     Killed(MemoryKill),
     Exited(Exit),
 }
@@ -169,7 +173,7 @@ pub enum Finding {
     Failed(String),
     /// An HTTP probe failed with a status that servers return for an unknown host name.
     Refused(String),
-    /// The probe could not be made, which says nothing about the program.
+    /// The probe could not be run, so the program's health is unknown.
     Unknown(String),
 }
 
@@ -191,9 +195,9 @@ pub trait TaskRuntime: Send + Sync + 'static {
         0
     }
 
-    /// Makes the container. `attempt` counts the task's containers from 0; `deadline` is until when
-    /// it may run (nanoseconds of CLOCK_BOOTTIME). Like [`Self::prepare`], it rejects a task whose
-    /// required volume is missing.
+    /// Creates the container. `attempt` numbers the task's containers from 0. `deadline` is the
+    /// fencing deadline, in nanoseconds of `CLOCK_BOOTTIME`. Like [`Self::prepare`], this rejects a
+    /// task whose required volume is missing.
     async fn create(
         &self,
         task: &Task,
@@ -214,10 +218,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Err(RuntimeError::Rejected { reason: "this runtime has no secrets or configs".to_owned() })
     }
 
-    /// Forgets the task's files, if it has any.
+    /// Discards the task's stored secrets and configs, if it has any.
     async fn drop_files(&self, _task_id: TaskId) {}
 
-    /// The tasks that have files.
+    /// Returns the tasks for which secrets or configs are stored.
     fn file_holders(&self) -> Vec<TaskId> {
         Vec::new()
     }
@@ -265,10 +269,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// Sets the deadline until which the container may run.
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError>;
 
-    /// Takes the container's deadline away, if it has one.
+    /// Removes the container's fencing deadline, if it has one.
     async fn unfence(&self, id: ContainerId) -> Result<(), RuntimeError>;
 
-    /// All containers that were made for tasks.
+    /// Returns all containers that were created for tasks.
     async fn found(&self) -> Result<Vec<Found>, RuntimeError>;
 
     /// Names of the volumes on this node.
@@ -284,7 +288,8 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Names of the volumes that the user has removed until now, as far as the runtime remembers.
+    /// Returns the names of the volumes that the user has removed so far. The list may be
+    /// incomplete.
     async fn removed_volumes(&self, _now: Timestamp) -> Result<Vec<String>, RuntimeError> {
         Ok(Vec::new())
     }

@@ -1,5 +1,5 @@
-//! The last network state, kept for the daemon's next start. Losing a save to a power cut does no
-//! harm.
+//! Saves the last network state for the daemon's next start. It is harmless if a power loss
+//! discards a save.
 //!
 //! A large state is rarely written in full. Between full writes, a second file contains all changes
 //! since the last full write.
@@ -101,7 +101,7 @@ async fn write(disk: &dyn AgentDisk, value: &(impl Serialize + Sync)) -> Result<
     Ok(sum)
 }
 
-/// A file exists, and can't be used.
+/// The error for a file that exists but can't be used.
 struct Damaged;
 
 /// Returns the value with its checksum, or `None` if there is no file.
@@ -123,7 +123,7 @@ async fn read<T: DeserializeOwned>(disk: &dyn AgentDisk) -> Result<Option<(T, u6
     })
 }
 
-/// FNV-1a, 64 bits: detects incomplete writes.
+/// Computes a 64-bit FNV-1a checksum, which is used to detect incomplete writes.
 fn checksum(bytes: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;

@@ -21,7 +21,7 @@ pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), Runt
             // After a reboot the plugin may start later than the daemon, so the task waits for it
             // and does not fail.
             if !engine.volume_plugins().iter().any(|other| other.name == plugin) {
-                let reason = format!("volume plugin `{plugin}` does not answer on this node");
+                let reason = format!("volume plugin `{plugin}` does not respond on this node");
                 return Err(RuntimeError::Withheld { reason });
             }
         }
@@ -34,8 +34,9 @@ pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), Runt
             };
             if !fits {
                 let reason = format!(
-                    "volume `{name}` is declared as shared, but on this node it is not that storage: give \
-                     the mount a `device` or a plugin, and a name that no other volume here has"
+                    "volume `{name}` is declared as shared, but on this node it does not refer to \
+                     the shared storage: set a `device` or a plugin on the mount, and use a name \
+                     that no other volume on this node has"
                 );
                 return Err(RuntimeError::Rejected { reason });
             }

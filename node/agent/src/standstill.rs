@@ -1,4 +1,4 @@
-//! Keeps tasks from starting and stopping while it is not certain which of them has the right to a
+//! Keeps tasks from starting and stopping while it is uncertain which of them is entitled to use a
 //! volume.
 //!
 //! After the cluster is recovered from a backup, the assignments are out of date. They may list a
@@ -22,7 +22,7 @@ pub(crate) fn keeps(standstill: &Standstill, task: &Task) -> bool {
     holds(standstill, task) || (standstill.keeps_unlisted && !task.volumes.is_empty())
 }
 
-/// Tells each task with volumes whether it must wait before it starts a container.
+/// Sets, for each task with volumes, whether it must wait before starting a container.
 ///
 /// A fenced task waits during a standstill, because its volume may have failed over while it was
 /// stopped. Any task also waits while its volume is in use by a task that the leader does not know,

@@ -12,7 +12,7 @@ pub enum Phase {
     Created,
     /// The container has a process.
     Running,
-    /// Exited on its own, with this outcome.
+    /// The container exited without being asked to. The value is the action to take in response.
     Exited(ExitResponse),
 }
 
@@ -22,9 +22,10 @@ pub enum Wanted {
     /// The task is prepared, but not started.
     Ready,
     Running,
-    /// The task is about to be stopped. A running container goes on, but none is started.
+    /// The task is about to be stopped. A running container keeps running, but no new container is
+    /// started.
     Draining,
-    /// Stopped; the record and the ended container are kept.
+    /// The task is stopped. Its record and its exited container are kept.
     Shutdown,
     /// The task is stopped, and nothing of it is kept.
     Gone,
@@ -33,7 +34,8 @@ pub enum Wanted {
 }
 
 impl Wanted {
-    /// What an assignment asks for. `is_forgotten`: the managers have deleted the task's record.
+    /// Returns the desired state for an assigned task. `is_forgotten` is true if the managers have
+    /// deleted the task's record.
     pub fn of(task: &Task, is_forgotten: bool) -> Self {
         match task.desired {
             _ if is_forgotten => Self::Forgotten,
@@ -59,7 +61,7 @@ pub fn merge_assignment(known: &Task, mut received: Task) -> Task {
     received
 }
 
-/// Everything that decides about the next action.
+/// The inputs that determine a task's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Situation {
     /// The state that this node has reported.
@@ -67,10 +69,10 @@ pub struct Situation {
     /// The state that the managers want.
     pub wanted: Wanted,
     pub phase: Phase,
-    /// Containers from before a restart are still kept.
+    /// Whether exited containers from before a restart of the task still exist.
     pub has_previous: bool,
-    /// Whether a container may start: the lease is alive or the task is not fenced, and its volumes
-    /// are free for it.
+    /// Whether a container may start. This requires that the lease is valid or the task is not
+    /// fenced, and that the task's volumes are available to it.
     pub has_lease: bool,
 }
 
@@ -81,19 +83,19 @@ pub enum Action {
     Wait,
     /// Wait for a lease, or another assignment.
     AwaitLease,
-    /// Report that state.
+    /// Report the given state to the managers.
     Report(TaskState),
-    /// Get the image, check the volumes.
+    /// Fetch the image and check the volumes.
     Prepare,
     Create,
     Start,
-    /// Follow the running container.
+    /// Monitor the running container.
     Follow,
     /// Replace the container with a new one after the delay that the outcome specifies.
     Replace,
     Stop,
     Remove,
-    /// Nothing is left: drop the task.
+    /// Drop the task, because nothing of it remains on this node.
     Forget,
 }
 

@@ -49,7 +49,7 @@ const STOPPED_WITH_MACHINE: &str = "stopped because its machine shut down";
 /// Why a node stops the containers of all its tasks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StopCause {
-    /// The daemon stops, and has no live-restore.
+    /// The daemon is stopping, and live-restore is disabled.
     Daemon,
     /// The machine shuts down.
     Machine,
@@ -81,7 +81,10 @@ impl StopCause {
 /// The error for a message that does not follow the previous one. A complete set of assignments is
 /// then needed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an assignment message applies to {applies_to}, this node is at {at}")]
+#[error(
+    "assignments are out of sync: the update applies to version {applies_to}, but this node is at \
+     version {at}"
+)]
 pub(crate) struct OutOfSync {
     applies_to: u64,
     at: u64,
@@ -178,9 +181,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Tells the tasks with volumes whether they may start. It does nothing while a set of
-    /// assignments is still arriving, because only a whole set tells which tasks are unknown to the
-    /// leader.
+    /// Sets whether each task with volumes may start. Does nothing while a set of assignments is
+    /// still arriving, because only a complete set shows which tasks are unknown to the leader.
     fn arrange(&self, state: &State) {
         if state.gathering.is_none() {
             standstill::arrange(&state.standstill, &state.tasks, &self.0.shared.reports);
@@ -218,8 +220,8 @@ impl Tasks {
         }
     }
 
-    /// Gives every fenced container the lease's deadline. Returns false if any might still have a
-    /// different one.
+    /// Sets the fencing deadline of every fenced container to that of the lease. Returns false if
+    /// any container might still have a different deadline.
     pub(crate) async fn pass_lease_on(&self) -> bool {
         self.pass_deadline_on(None).await
     }
@@ -464,7 +466,7 @@ impl Tasks {
         self.0.shared.dirty.notify_one();
     }
 
-    /// Stops and removes a container, again and again until it is gone.
+    /// Stops and removes a container in the background, retrying until it is gone.
     fn discard(&self, id: ContainerId) {
         let shared = Arc::clone(&self.0.shared);
         let cancel = self.0.cancel.clone();
@@ -581,7 +583,7 @@ impl Tasks {
         }
     }
 
-    /// Waits until every task's loop has ended; containers live on.
+    /// Waits until every task's loop has ended. The containers keep running.
     pub(crate) async fn ended(&self) {
         self.0.tracker.close();
         self.0.tracker.wait().await;

@@ -72,19 +72,19 @@ struct Container {
     deadline: Option<u64>,
 }
 
-/// Containers that run until a test ends them.
+/// A fake runtime, whose containers run until a test ends them.
 struct FakeRuntime {
     clock: Clock,
     containers: watch::Sender<BTreeMap<ContainerId, Container>>,
     missing_volume: Mutex<bool>,
     stop_takes: Mutex<Duration>,
     start_fails_after: Mutex<Option<Duration>>,
-    /// Containers have a health check that fails in the end.
+    /// If set, containers have a health check that eventually fails.
     sick: Mutex<bool>,
     fails_probes: Mutex<bool>,
     listens_on: Mutex<BTreeSet<u16>>,
     metadata_rule_takes: Mutex<Duration>,
-    /// A test holds the lock to play an engine that is busy with a volume.
+    /// The volume names. A test holds this lock to simulate an engine that is busy with a volume.
     volumes: tokio::sync::Mutex<Vec<String>>,
 }
 
@@ -304,8 +304,8 @@ impl TaskRuntime for FakeRuntime {
     }
 }
 
-/// Hands the manager's end of each stream to the test. It checks that all calls beside a session
-/// insist on the key of that session's manager.
+/// A fake network that passes the manager's end of each stream to the test. It also checks that
+/// every call made outside a session is pinned to the key of that session's manager.
 struct Network {
     /// Managers that can't be reached.
     dead: Arc<Mutex<BTreeSet<SocketAddr>>>,
@@ -391,7 +391,7 @@ async fn start_with(
     Fixture { agent, dead, runtime, disk, sessions, feeds, prolongations }
 }
 
-/// The manager's side of one session: answers everything, remembers statuses.
+/// A fake manager for one session. It responds to every message, and records the reported statuses.
 struct Manager {
     stream: RpcStream,
     statuses: BTreeMap<TaskId, TaskStatus>,
@@ -458,7 +458,7 @@ impl Manager {
         self.stream.send(&message).await.unwrap();
     }
 
-    /// Serves until `done` holds.
+    /// Handles the agent's messages until `done` returns true.
     async fn until(&mut self, what: &str, done: impl Fn(&BTreeMap<TaskId, TaskStatus>) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
         while !done(&self.statuses) {
@@ -560,7 +560,8 @@ async fn an_update_watches_a_task_from_when_it_serves() {
     let watched = Task { monitor_ns: Some(5_000_000_000), ..task() };
     for (served_for, expected) in [(4, TaskState::Failed), (6, TaskState::Running)] {
         let mut fixture = Fixture::new().await;
-        // The leader's clock, and what passed before the start, don't matter.
+        // Let a long time pass first, to check that the monitor window depends neither on the
+        // leader's clock nor on the time before the task starts.
         tokio::time::sleep(Duration::from_secs(1_000)).await;
         while fixture.sessions.try_recv().is_ok() {}
         let mut manager = fixture.session(vec![watched.clone()]).await;
@@ -585,7 +586,7 @@ async fn a_task_that_does_not_become_healthy_fails_its_update() {
     assert_eq!(manager.statuses[&ID].err, "unhealthy");
 }
 
-/// A task that has served, and whose readiness probe fails from now on.
+/// Sets up a task that has been ready, and whose readiness probe fails from this point on.
 async fn losing_readiness(monitor_ns: u64) -> (Fixture, Manager) {
     let mut fixture = Fixture::new().await;
     let mut watched = Task { monitor_ns: Some(monitor_ns), ..task() };
@@ -640,7 +641,8 @@ async fn a_restarted_agent_keeps_its_tasks_and_removes_unassigned_ones_after_a_c
     let mut fixture = start(fixture.runtime, fixture.disk).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(fixture.runtime.running(), 2, "nothing is guessed");
-    // The first stream waited for the test and timed out; take the newest.
+    // Discard the session attempts that timed out while the test slept, so that the newest one is
+    // used.
     while fixture.sessions.try_recv().is_ok() {}
     let mut manager = fixture.session(vec![task()]).await;
     let runtime = Arc::clone(&fixture.runtime);
@@ -713,7 +715,8 @@ async fn a_stop_task_waits_for_a_lease_and_its_deadline_is_renewed() {
     manager.until("renewed", |_| deadline() > Some(first)).await;
 }
 
-/// The container of a fenced task that is not to be restarted ends while the daemon is down.
+/// Sets up a fenced task with the restart policy `none`, whose container exits with `exit` while
+/// the daemon is down.
 async fn ending_between_agents(exit: Exit) -> (Fixture, Manager) {
     let mut job = Task { on_partition: OnPartition::Stop, ..task() };
     Arc::make_mut(&mut job.spec).restart.condition = RestartCondition::None;
@@ -764,7 +767,8 @@ async fn a_stop_task_that_loses_its_lease_during_a_start_does_not_fail() {
     let mut fixture = Fixture::new().await;
     let mut manager = fixture.session(vec![fenced]).await;
     manager.until_state(ID, TaskState::Running).await;
-    // Longer than the lease, which the manager no longer renews.
+    // Make the next start fail after a delay that outlasts the lease, which the manager has stopped
+    // renewing.
     *fixture.runtime.start_fails_after.lock() = Some(Duration::from_secs(3));
     fixture.runtime.crash(ID, 1);
     let failed = ContainerPhase::Exited(exit(128));

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The maximum body size that is examined. It is small because any logged-in user can have hundreds
 /// of requests refused at once.
 const BODY_BYTES_MAX: usize = 128 << 10;
-/// How long a refusal waits for the body of its request.
+/// How long to wait for the body of a request that is being refused.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Names taken from the caller's request. They have not been validated.
@@ -19,7 +19,7 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Asked {
     /// The name in the body.
     pub(crate) name: Option<String>,
-    /// The stack in the query, or else in a label of the body.
+    /// The stack named in the query or, failing that, in a label in the body.
     pub(crate) stack: Option<String>,
     /// The volume in the query.
     pub(crate) volume: Option<String>,

@@ -30,11 +30,11 @@ struct Entry {
 #[derive(Default)]
 struct Draft {
     record: Record,
-    /// Set from the request's beginning to its end.
+    /// The request's id, which is set while the request is in progress.
     request: Option<RequestId>,
     /// Whether the record has the object's real name, rather than the name or id from the path.
     is_named: bool,
-    /// The request has failed, whatever its status says.
+    /// Whether the request has failed, regardless of its HTTP status.
     has_failed: bool,
     has_logged_in: bool,
 }
@@ -73,7 +73,7 @@ impl Trail {
         entry.ops.log().write(draft.request.take(), record);
     }
 
-    /// Names the object of the request.
+    /// Sets the name and stack of the object that the request acts on.
     pub(crate) fn object(&self, name: &str, stack: Option<&str>) {
         self.amend(|draft| {
             draft.record.object = (!name.is_empty()).then(|| name.to_owned());
@@ -94,23 +94,23 @@ impl Trail {
         }
     }
 
-    /// Says why the request is about to be refused.
+    /// Records the reason why the request is about to be refused.
     pub(crate) fn because(&self, reason: &'static str) {
         self.amend(|draft| draft.record.reason = Some(reason.to_owned()));
     }
 
-    /// Says that the request has failed, although its status is one of success.
+    /// Marks the request as failed, even though its HTTP status indicates success.
     pub(crate) fn fail(&self, reason: &'static str) {
         self.because(reason);
         self.amend(|draft| draft.has_failed = true);
     }
 
-    /// Records who the caller is according to the provider of its login.
+    /// Records the caller's subject identifier, as given by the identity provider.
     pub(crate) fn subject(&self, subject: &str) {
         self.amend(|draft| draft.record.subject = Some(subject.to_owned()));
     }
 
-    /// Says that the request has logged `name` in, with a new credential.
+    /// Records that the request has logged in the user `name`, with a new credential.
     pub(crate) fn logged_in(&self, name: &str, credential: CredentialId, subject: Option<&str>) {
         subject.into_iter().for_each(|subject| self.subject(subject));
         self.amend(|draft| {

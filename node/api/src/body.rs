@@ -60,7 +60,8 @@ pub(crate) enum Dialect {
     Shoal,
 }
 
-/// Warnings for the client about its request body. Those that no response includes are logged.
+/// Warnings for the client about its request body. Any warnings that are not returned in a response
+/// are logged instead.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -83,7 +84,7 @@ impl Warnings {
         self.0.lock().extend(warnings);
     }
 
-    /// The warnings so far, for the answer.
+    /// Takes the warnings collected so far, to include them in the response.
     pub(crate) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock())
     }
@@ -109,12 +110,12 @@ pub(crate) struct BodyPath {
 }
 
 impl BodyPath {
-    /// The whole body of a request.
+    /// Returns the path of the root of a request body.
     pub(crate) fn root(dialect: Dialect) -> Self {
         Self { prefix: String::new(), dialect, warnings: Warnings::default() }
     }
 
-    /// The object in a field of this one.
+    /// Returns the path of this object's field `name`.
     pub(crate) fn field(&self, name: &str) -> Self {
         Self {
             prefix: format!("{}{name}.", self.prefix),
@@ -147,7 +148,7 @@ impl BodyPath {
         matches!(self.dialect, Dialect::Shoal)
     }
 
-    /// The warnings about the whole body. They grow while it is read.
+    /// Returns the warnings for the whole body. More are added as the body is read.
     pub(crate) fn warnings(&self) -> Warnings {
         self.warnings.clone()
     }
@@ -165,13 +166,15 @@ impl BodyPath {
         self.field("Labels").error(&err.label, err.reason)
     }
 
-    /// Fails if a field of Docker's that this daemon does not support is set.
+    /// Fails if `is_set` is true. Use this for a Docker API field that this daemon does not
+    /// support.
     pub(crate) fn refuse(&self, name: &str, is_set: bool, why: &str) -> ApiResult<()> {
         let text = || format!("field `{}{name}` is not supported: {why}", self.prefix);
         if is_set { Err(ApiError::bad_request(text())) } else { Ok(()) }
     }
 
-    /// Warns if a field that Docker accepts, and that has no effect here, is set.
+    /// Adds a warning if `is_set` is true. Use this for a Docker API field that has no effect in
+    /// Shoal.
     pub(crate) fn disregard(&self, name: &str, is_set: bool, why: &str) {
         if is_set {
             self.warn(format!("`{}{name}` has no effect: {why}", self.prefix));

@@ -1,4 +1,4 @@
-//! Who is on the other end of a connection, and what that party may do.
+//! The identity and permissions of the client of a connection.
 
 use crate::error::{ApiError, ApiResult};
 use http::{HeaderValue, StatusCode};
@@ -16,17 +16,17 @@ use std::sync::Arc;
 /// independent of the caller's role. Each level includes the levels before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Permission {
-    /// Lists and inspections, without anything that may hold a password.
+    /// Allows listing and inspecting objects, without any field that may contain a password.
     Read,
-    /// Also environments, command lines, logs, files, tokens, and requests that make the daemon
-    /// contact a registry.
+    /// Also allows reading environment variables, command lines, logs, files and tokens, and
+    /// requests that make the daemon contact a registry.
     ReadSensitive,
-    /// Everything. For an admin this equals root access to every node.
+    /// Allows everything. For an admin this equals root access to every node.
     Write,
 }
 
 impl Permission {
-    /// The words in messages and in the reference.
+    /// Returns the permission's name, as used in messages and in the API reference.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -58,7 +58,7 @@ impl Permission {
         Needs { permission: self, audience: Audience::LoggedIn }
     }
 
-    /// For a route by which somebody logs in, and which therefore answers without a login.
+    /// For a login route, which must therefore be open to unauthenticated clients.
     pub(crate) const fn stranger(self) -> Needs {
         Needs { permission: self, audience: Audience::Strangers }
     }
@@ -74,7 +74,7 @@ pub(crate) enum Audience {
 }
 
 impl Audience {
-    /// The word in the reference.
+    /// Returns the audience's name, as used in the API reference.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Strangers => "no login",
@@ -96,10 +96,10 @@ pub(crate) struct Needs {
 /// The only resources that a manager's tunnel may access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Confinement {
-    /// The execs and files of this task.
+    /// Only exec and file access in this task.
     Task(TaskId),
-    /// The execs and files of this task, for somebody who is not an admin: no exec may be
-    /// privileged.
+    /// Only exec and file access in this task, for a caller who is not an admin. Privileged execs
+    /// are not allowed.
     UnprivilegedTask(TaskId),
     /// Builds. If a scope is given, only the builds of the scope's stack.
     Builds(Option<Arc<BuildScope>>),
@@ -117,13 +117,14 @@ pub(crate) struct Caller {
     /// The credential that the caller logged in with. `None` for root and for unauthenticated
     /// clients.
     pub(crate) credential: Option<CredentialId>,
-    /// Who the caller is, as the provider of its login says.
+    /// The caller's subject identifier, as given by the identity provider.
     pub(crate) subject: Option<Arc<str>>,
-    /// The caller's `credential`, as this manager has looked it up.
+    /// The result of looking up the caller's `credential` on this manager.
     pub(crate) login: Option<Arc<Authenticated>>,
-    /// Where a caller on the network is.
+    /// The caller's remote address, if it connected over the network.
     pub(crate) address: Option<SocketAddr>,
-    /// Set for a manager's tunnel.
+    /// The resources to which the caller is restricted. Set if the connection is a manager's
+    /// tunnel.
     pub(crate) confinement: Option<Confinement>,
     /// Further restricts a tunnel to the purpose that the manager has recorded in its audit log.
     pub(crate) purpose: Option<Purpose>,
@@ -132,18 +133,18 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// A caller who is root, within `permission`.
+    /// Creates a caller with root's roles, limited to `permission`.
     pub(crate) fn new(name: &str, permission: Permission) -> Self {
         Self::with_access(name, permission, Arc::new(Access::root()))
     }
 
-    /// Somebody on the network who has not logged in.
+    /// Creates an unauthenticated network caller.
     pub(crate) fn stranger(address: Option<SocketAddr>) -> Self {
         let access = Arc::new(Access::stranger());
         Self { address, ..Self::with_access("stranger", Permission::Write, access) }
     }
 
-    /// Somebody on the network who has shown a valid credential.
+    /// Creates a network caller that has presented a valid credential.
     pub(crate) fn logged_in(login: &Authenticated, address: Option<SocketAddr>) -> Self {
         let access = Arc::clone(&login.access);
         let caller = Self::with_access(login.access.name(), Permission::Write, access);
@@ -208,8 +209,8 @@ impl Caller {
         Ok(self.access.require(role, stack).map_err(RpcError::from)?)
     }
 
-    /// Whether the caller may see the environments and command lines of `stack`, and the texts that
-    /// may quote them.
+    /// Whether the caller may see the environment variables and command lines in `stack`, and
+    /// messages that may quote them.
     pub(crate) fn sees_environment(&self, stack: Option<&str>) -> bool {
         self.access.role_in(stack) >= Some(Role::Deployer)
     }
@@ -258,8 +259,7 @@ impl Caller {
         if self.limit.is_none() {
             return Ok(());
         }
-        let message =
-            format!("permission denied: `{what}` hands out secrets: use the command line");
+        let message = format!("permission denied: `{what}` returns secrets: use the command line");
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 }

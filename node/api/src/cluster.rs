@@ -83,13 +83,15 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     api.audit.hears(&frames);
     if api.caller.is_reader() {
         let redacted: Option<_> = frames.into_iter().map(redact::frame).collect();
-        let refusal = "permission denied: the read-only socket does not show this";
+        let refusal =
+            "permission denied: this information is not available on the read-only socket";
         frames = redacted.ok_or_else(|| ApiError::new(http::StatusCode::FORBIDDEN, refusal))?;
     }
     Ok(Response::from_frames(frames)?)
 }
 
-/// Sends the request once it is awaited, and reads at most `wanted` frames.
+/// Returns a future that sends the request when it is awaited, and reads at most `wanted` response
+/// frames.
 fn frames_of(
     api: &Api,
     request: ControlRequest,
@@ -219,7 +221,7 @@ pub(crate) async fn visible_service_names(api: &Api) -> ApiResult<Option<BTreeSe
     Ok(Some(services(api).await?.iter().map(|view| view.service.spec.name.clone()).collect()))
 }
 
-/// Tasks of a service, of a node, or all. One-off tasks are left out.
+/// Returns all tasks, optionally filtered by service or node. One-off tasks are excluded.
 pub(crate) async fn tasks(
     api: &Api,
     service_id: Option<ServiceId>,
@@ -260,8 +262,8 @@ pub(crate) async fn task(api: &Api, text: &str) -> ApiResult<Task> {
     ask(api, FindTask(text.to_owned())).await
 }
 
-/// A row of the task list by id or unique prefix of an id: a task, or one of its replaced
-/// containers.
+/// Finds a row of the task list by id or unique id prefix. A row is either a task or one of a
+/// task's replaced containers.
 pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
     match task(api, text).await {
         Err(err) if err.status() == http::StatusCode::NOT_FOUND && !text.is_empty() => {

@@ -27,12 +27,13 @@ impl ApiError {
         Self { status, code: ErrorCode::of_status(status.as_u16()), message: message.into() }
     }
 
-    /// Replaces the general code of its status by a more specific one.
+    /// Replaces the generic error code, which is derived from the HTTP status, with a more specific
+    /// code.
     pub(crate) fn with_code(self, code: ErrorCode) -> Self {
         Self { code, ..self }
     }
 
-    /// The error as `/shoal/v1` writes it.
+    /// Converts the error to the format of `/shoal/v1`.
     pub(crate) fn to_v1(&self) -> v1::Error {
         v1::Error { code: self.code, message: self.message.clone() }
     }
@@ -93,7 +94,8 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Gives a failed response the body of `/shoal/v1`, which also has the code.
+/// Replaces the body of an error response with the `/shoal/v1` format, which includes the error
+/// code.
 pub(crate) fn with_v1_body(mut response: Response) -> Response {
     let Some(error) = response.extensions_mut().remove::<ApiError>() else { return response };
     response.headers_mut().remove(http::header::CONTENT_LENGTH);

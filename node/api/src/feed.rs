@@ -28,7 +28,7 @@ pub(crate) enum Feed {
         tty: bool,
     },
     Wait(Box<Wait>),
-    /// The rest of the body.
+    /// The remaining bytes of the body, if any.
     Last(Option<Bytes>),
 }
 
@@ -38,19 +38,20 @@ pub(crate) struct Wait {
     pub(crate) condition: WaitCondition,
     #[serde(skip)]
     pub(crate) result: Option<BoxFuture<'static, WaitResult>>,
-    /// Replaces `result` when the daemon stops.
+    /// A watch for the container's exit, which is used instead of `result` once the daemon stops.
     pub(crate) end: Option<EndWatch>,
 }
 
 impl Feed {
-    /// The connection turns the feed into the body.
+    /// Returns a response that carries this feed in an extension. The connection handler later
+    /// turns the feed into the response body.
     pub(crate) fn respond(self, media_type: &'static str) -> Response {
         let mut response = [(http::header::CONTENT_TYPE, media_type)].into_response();
         response.extensions_mut().insert(Slot::new(self));
         response
     }
 
-    /// Safe to cancel.
+    /// Returns the next chunk of the body. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Bytes> {
         match self {
             Self::Log { log, tty, timestamps, details } => {

@@ -68,7 +68,10 @@ impl OpenStreams {
                 job.suspend(&self.engine).await;
                 match FdMessage::pack(&job) {
                     Ok(fd_message) => fd_messages.push(fd_message),
-                    Err(err) => tracing::error!(%err, "an open stream ends with the daemon"),
+                    Err(err) => {
+                        tracing::error!(%err, "failed to hand over an open stream; it will close \
+                             when the daemon stops")
+                    }
                 }
             }
             if fd_messages.is_empty() {
@@ -76,10 +79,14 @@ impl OpenStreams {
             }
             match self.start_streams_process(&fd_messages, run_root) {
                 Ok(()) => {
-                    tracing::info!(count = fd_messages.len(), "open streams and execs carry on")
+                    tracing::info!(
+                        count = fd_messages.len(),
+                        "open streams and execs were handed over and keep running"
+                    )
                 }
                 Err(err) => {
-                    tracing::error!(%err, "failed to start `shoal streams`; open streams end")
+                    tracing::error!(%err, "failed to start `shoal streams`; open streams will be \
+                         closed")
                 }
             }
         })
@@ -142,7 +149,8 @@ impl Unfinished {
         response.map(|_| Body::from_stream(body))
     }
 
-    /// Called when hyper is done with the connection.
+    /// Saves an unfinished response for the handover to `shoal streams`. Called when hyper is done
+    /// with the connection.
     pub(crate) fn park(&self) {
         let is_open =
             |response: &OpenResponse| response.feed.is_some() || !response.unsent.is_empty();
@@ -155,7 +163,10 @@ impl Unfinished {
         }
         match self.socket.try_clone() {
             Ok(socket) => self.parking.jobs.lock().push(Job::Response(socket.into(), response)),
-            Err(err) => tracing::error!(%err, "an open stream ends with the daemon"),
+            Err(err) => {
+                tracing::error!(%err, "failed to hand over an open stream; it will close when the \
+                     daemon stops")
+            }
         }
     }
 
@@ -176,7 +187,8 @@ async fn converse(upgrade: OnUpgrade, mut session: Box<Session>, parking: Arc<Pa
     let mut socket = parts.io.into_inner().stream;
     session.typed(&parts.read_buf);
     let pumped = parking.release.run_until_cancelled(session.pump(&mut socket)).await;
-    // Even a finished session is parked: its client may need the next daemon for an exit code.
+    // If the daemon is stopping, hand over even a finished session, because its client may need the
+    // next daemon to get an exit code.
     let result = if parking.stopping.is_cancelled() {
         socket.into_std().map(|socket| parking.jobs.lock().push(Job::Session(socket, session)))
     } else {

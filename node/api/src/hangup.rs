@@ -29,7 +29,7 @@ pub(crate) fn watch(response: Response, socket: &Arc<OwnedFd>) -> Response {
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(Box::pin(gone))))
 }
 
-/// The future ends when the client hangs up.
+/// Returns a future that completes when the client hangs up.
 pub(crate) fn gone(
     socket: Arc<OwnedFd>,
 ) -> std::io::Result<impl Future<Output = std::io::Result<()>>> {

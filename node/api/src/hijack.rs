@@ -125,12 +125,12 @@ fn plain(api: &Api, input: Body, streams: AttachStreams) -> Response {
     crate::stream::streaming(api, output_type(tty), frames)
 }
 
-/// Everything about an attached client but its socket.
+/// All state of an attached client except its socket.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) streams: AttachStreams,
     keys: DetachKeys,
-    /// The rest of the current frame.
+    /// The part of the current frame that has not been sent yet.
     unsent: Bytes,
     websocket: Option<WebSocket>,
     /// Tells the engine that the client has detached. It is `None` in `shoal streams`, which has no
@@ -140,7 +140,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Takes input that arrived together with the request.
+    /// Queues input that arrived together with the request for the container's standard input.
     pub(crate) fn typed(&mut self, bytes: &[u8]) {
         let data = self.websocket.as_mut().map(|websocket| websocket.receive(bytes));
         if let Some(stdin) = &mut self.streams.stdin {
@@ -223,8 +223,8 @@ impl Session {
                 // program no longer takes is read and discarded.
                 discard(&mut reader).await;
                 if is_exec {
-                    // Ending the session would take the terminal or the pipes away from the exec's
-                    // program.
+                    // Keep the session open, because ending it would close the terminal or pipes of
+                    // the exec's program.
                     return std::future::pending().await;
                 }
                 // This waits for the client's hang-up. If the container prints nothing, no failed
@@ -307,7 +307,8 @@ async fn feed(mut reader: impl AsyncRead + Unpin, stdin: &mut Input, keys: &mut 
     }
 }
 
-/// The keys that detach a client from a terminal, and how many of them were typed.
+/// The key sequence that detaches a client from a terminal, and how much of that sequence has been
+/// typed so far.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DetachKeys {
     keys: Vec<u8>,
@@ -319,7 +320,7 @@ impl DetachKeys {
         Self { keys: Vec::new(), typed: 0 }
     }
 
-    /// Keeps the detach keys only for a terminal.
+    /// Disables the detach keys unless `tty` is true.
     pub(crate) fn if_terminal(self, tty: bool) -> Self {
         if tty { self } else { Self::none() }
     }

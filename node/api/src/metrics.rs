@@ -1,5 +1,4 @@
-//! Numbers for monitoring: `GET /metrics`, on the API's socket and, where the operator wants it, at
-//! a TCP address.
+//! Serves `GET /metrics` on the API socket and, if the operator configures one, on a TCP address.
 //!
 //! The TCP address serves nothing else, and has no authentication.
 
@@ -27,7 +26,7 @@ use tower_service::Service;
 /// The Prometheus text format.
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const CONNECTIONS_MAX: usize = 32;
-/// Pause after a failed accept: out of descriptors, most likely.
+/// The pause after a failed accept, which most likely means that file descriptors have run out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// The answer to `GET /metrics`.
@@ -36,7 +35,7 @@ pub(crate) async fn answer(status: &dyn StatusOps) -> Response {
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }
 
-/// Why the metrics are not served.
+/// The error for a metrics address that could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to serve metrics at `{addr}`")]
 pub struct MetricsBindError {
@@ -45,7 +44,7 @@ pub struct MetricsBindError {
     err: io::Error,
 }
 
-/// A bound server of metrics.
+/// A metrics server whose socket is bound.
 pub struct MetricsServer {
     listener: TcpListener,
     addr: SocketAddr,

@@ -41,7 +41,7 @@ pub enum LocalState {
 }
 
 impl LocalState {
-    /// The word in Docker's API.
+    /// Returns the state's name in Docker's API.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Inactive => "inactive",
@@ -62,7 +62,7 @@ pub struct LocalNode {
     pub node_id: Option<NodeId>,
     pub cluster_id: Option<ClusterId>,
     pub role: NodeRole,
-    /// The manager runs in this daemon, so that control requests can be answered.
+    /// Whether a manager runs in this daemon, and can therefore answer control requests.
     pub control_available: bool,
     /// Whether this machine is kept out of the cluster because another one has this node's
     /// identity. `state` is then an error, which says what to do.
@@ -87,7 +87,8 @@ pub struct InitOptions {
     pub advertise_addr: String,
     /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
     pub data_path_addr: String,
-    /// Start a new cluster of one manager from the state of a lost quorum.
+    /// Whether to recover from a lost quorum by starting a new single-manager cluster from the
+    /// existing state.
     pub force_new_cluster: bool,
     pub spec: ClusterSpec,
     /// The user's own certificate authority.
@@ -118,7 +119,7 @@ pub struct JoinOptions {
 pub struct StateRepository {
     pub location: String,
     pub credentials: shoal_model::volume::credentials::Credentials,
-    /// The start of a snapshot's id. `None`: the newest.
+    /// A prefix of the snapshot's id. `None` selects the newest snapshot.
     pub snapshot: Option<String>,
 }
 
@@ -130,13 +131,13 @@ pub struct ImagePush {
     pub nodes: Vec<(String, Result<u64, RpcError>)>,
 }
 
-/// The node's membership: it founds, joins, leaves and recovers a cluster.
+/// Operations on the node's membership: creating, joining, leaving and recovering a cluster.
 #[async_trait]
 pub trait LifecycleOps: Send + Sync + 'static {
     /// Returns this node's current membership state. Many requests call this, so it must be cheap.
     fn local(&self) -> LocalNode;
 
-    /// Waits, for a bounded time, while a daemon that has just started returns to its cluster.
+    /// Waits, with a timeout, until a daemon that has just started has rejoined its cluster.
     async fn resumed(&self) {}
 
     /// Creates a new cluster with this node. The API has checked that the node is not in a cluster.
@@ -176,7 +177,8 @@ pub trait LifecycleOps: Send + Sync + 'static {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError>;
 
-    /// The text of a join token: digest of the cluster's root certificate and the role's secret.
+    /// Formats a join token, which contains the digest of the cluster's root certificate and the
+    /// secret for `role`.
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
 }
 
@@ -206,8 +208,8 @@ pub trait ControlOps: Send + Sync + 'static {
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
 
-    /// The nodes in this manager's own copy of the store, which needs no quorum. On other nodes
-    /// there are none.
+    /// Returns the nodes in this manager's local copy of the store, which needs no quorum. On a
+    /// node that is not a manager, the list is empty.
     fn known_nodes(&self) -> Vec<Node>;
 
     /// Returns the handle for querying nodes. A node without a manager can query only itself.
@@ -225,10 +227,10 @@ pub trait ImageOps: Send + Sync + 'static {
         auth: Option<RegistryAuth>,
     ) -> Result<Option<Distribution>, RpcError>;
 
-    /// Brings an image to those of these nodes that are not down.
+    /// Copies an image to each of `nodes` that is not down.
     async fn push_image(&self, name: Reference, nodes: Vec<Node>) -> Result<ImagePush, RpcError>;
 
-    /// Brings the image with this manifest, which another node has built for any platform, to this
+    /// Copies the image with this manifest, which another node has built for any platform, to this
     /// manager. It is listed as `name` with that digest.
     async fn collect_image(&self, name: Reference, manifest: Digest) -> Result<(), RpcError>;
 
@@ -240,7 +242,7 @@ pub trait ImageOps: Send + Sync + 'static {
     async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError>;
 }
 
-/// What the daemon reports about itself.
+/// The daemon's settings, status and metrics.
 #[async_trait]
 pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
@@ -256,7 +258,7 @@ pub trait StatusOps: Send + Sync + 'static {
         Box::pin(std::future::pending())
     }
 
-    /// The daemon's numbers for monitoring, in the Prometheus text format.
+    /// Returns the daemon's metrics in the Prometheus text format.
     async fn metrics(&self) -> String;
 }
 
@@ -269,13 +271,13 @@ pub trait AuditOps: Send + Sync + 'static {
     /// request: it must be cheap.
     fn is_recording(&self) -> Option<bool>;
 
-    /// `None` unless a manager runs.
+    /// Returns the audit settings, or `None` if this node runs no manager.
     fn settings(&self) -> Option<AuditSettings>;
 
-    /// A secret or config that a request names only by its id.
+    /// Looks up a secret or config by id, for a request that does not include its name.
     fn secret(&self, id: SecretId) -> Option<Arc<Secret>>;
 
-    /// A network that a request names only by its id.
+    /// Looks up a network by id, for a request that does not include its name.
     fn network(&self, id: NetworkId) -> Option<Arc<Network>>;
 
     /// Finds the object that a request refers to by name, id or id prefix, regardless of who may

@@ -1,4 +1,5 @@
-//! Tells a client why it is not served, in the API's format for errors, without running the API.
+//! Sends an error response in the API's format to a client that can't be served, without running
+//! the API.
 
 use crate::version::API_VERSION;
 use http::StatusCode;
@@ -33,14 +34,15 @@ impl Refusals {
         self.0.push_back(shoal_spawn::spawn(async move {
             let answered = tokio::time::timeout(CLIENT_TIME_MAX, answer(client, status, body));
             if let Err(err) = answered.await.unwrap_or_else(|late| Err(late.into())) {
-                tracing::debug!(%err, "a refused client did not get the reason");
+                tracing::debug!(%err, "failed to send the error response to a refused client");
             }
         }));
     }
 }
 
 async fn answer(mut client: UnixStream, status: StatusCode, body: String) -> io::Result<()> {
-    // Clients discard an answer that arrives before they have sent their request.
+    // Wait for the start of the request, because clients discard a response that arrives before
+    // they have sent their request.
     let mut method = [0; 4];
     client.read_exact(&mut method).await?;
     let code = v1::word(&ErrorCode::of_status(status.as_u16()));
@@ -52,7 +54,7 @@ async fn answer(mut client: UnixStream, status: StatusCode, body: String) -> io:
     );
     client.write_all(response.as_bytes()).await?;
     client.shutdown().await?;
-    // Closing a socket with unread bytes resets the connection, and the client would lose the
-    // answer.
+    // Drain the request. Closing a socket with unread bytes resets the connection, and the client
+    // would lose the response.
     tokio::io::copy(&mut client, &mut tokio::io::sink()).await.map(drop)
 }

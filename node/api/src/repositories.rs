@@ -39,9 +39,9 @@ impl BackupSearch {
     pub(crate) async fn follow(&mut self, api: &Api, halt: Halt) -> ApiResult<()> {
         self.rounds += 1;
         match halt {
-            Halt::Needs(_) if self.rounds >= ROUNDS_MAX => {
-                Err(ApiError::unavailable("the volumes keep changing: try again"))
-            }
+            Halt::Needs(_) if self.rounds >= ROUNDS_MAX => Err(ApiError::unavailable(
+                "the volumes changed repeatedly during the request: try again",
+            )),
             Halt::Needs(lookups) => {
                 self.lists.extend(look_up(api, lookups).await);
                 Ok(())
@@ -148,7 +148,8 @@ async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBac
         RepositoryLocation::parse(&key.repository.location),
         Ok(RepositoryLocation::Directory(_))
     );
-    // The repository's directory may exist on another node.
+    // If the repository is a directory that is missing on the queried node, it may exist on another
+    // node, so try the others.
     if is_directory && answer.as_ref().is_err_and(|err| err.code == ErrorCode::NotFound) {
         let other = on_a_reader(api, &key, None, |id| nodes.ask(Some(id), &question)).await;
         answer = other.or(answer);
@@ -163,8 +164,8 @@ async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
         return Ok(());
     }
     let name = key.volume.as_ref().ok_or_else(|| {
-        let message = "permission denied: name one of your volumes, as in `shoal volume backups VOLUME`: only an \
-                       admin lists a whole repository";
+        let message = "permission denied: only an admin can list a whole repository; name one of \
+             your volumes, as in `shoal volume backups VOLUME`";
         ApiError::new(http::StatusCode::FORBIDDEN, message)
     })?;
     let deploys = |stack: Option<&str>| api.caller.require_role(Role::Deployer, stack);
@@ -175,8 +176,8 @@ async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     match services.iter().find(|view| view.service.spec.volumes.contains_key(name)) {
         Some(view) => deploys(view.service.stack()),
         None => Err(ApiError::not_found(format!(
-            "the cluster has no volume `{name}`, and only an admin reads the backups of one that is gone: deploy \
-             its stack first"
+            "the cluster has no volume `{name}`, and only an admin can read the backups of a \
+             removed volume: deploy its stack first"
         ))),
     }
 }

@@ -35,13 +35,14 @@ impl<S: Sync> FromRequestParts<S> for Params {
 }
 
 impl Params {
-    /// The parameters of a call that came by another protocol.
+    /// Creates parameters from name and value pairs, for a call that did not arrive with an HTTP
+    /// query.
     pub(crate) fn of(pairs: Vec<(&str, String)>) -> Self {
         let pairs = pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         Self { pairs, ..Self::default() }
     }
 
-    /// A parameter that is there and not empty.
+    /// Returns a parameter's value, unless it is absent or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.pairs
             .iter()
@@ -80,7 +81,7 @@ impl Params {
         }
     }
 
-    /// A number.
+    /// Parses a parameter as a number.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> ApiResult<Option<T>> {
         self.get(name)
             .map(|text| {
@@ -90,14 +91,14 @@ impl Params {
             .transpose()
     }
 
-    /// A point in time.
+    /// Parses a parameter as a timestamp.
     pub(crate) fn time(&self, name: &str) -> ApiResult<Option<Timestamp>> {
         let text = self.get(name).unwrap_or_default();
         crate::time::parse_time(name, text, crate::time::now())
     }
 
-    /// `platform` as `os`, `architecture` or `os/architecture[/variant]`. A missing part is this
-    /// machine's.
+    /// Parses the parameter `platform` as `os`, `architecture` or `os/architecture[/variant]`. A
+    /// missing part defaults to this machine's.
     pub(crate) fn platform(&self) -> ApiResult<Option<Platform>> {
         let Some(text) = self.get("platform") else { return Ok(None) };
         text.parse()
@@ -115,7 +116,8 @@ impl Params {
         }
     }
 
-    /// Like [`Self::filters`], where Docker ignores the keys that it does not know.
+    /// Like [`Self::filters`], but ignores unknown keys. Use this for routes on which Docker
+    /// ignores them.
     pub(crate) fn known_filters(&self, known: &[&str]) -> ApiResult<Filters> {
         let (filters, unknown): (Filters, Filters) =
             self.all_filters()?.into_iter().partition(|(key, _)| known.contains(&key.as_str()));
@@ -254,7 +256,7 @@ pub(crate) fn labels_allow_pruning(labels: &BTreeMap<String, String>, filters: &
         && !(spared.is_some() && labels_match(labels, spared))
 }
 
-/// The filter `until`.
+/// Parses the filter `until`.
 pub(crate) fn until(filters: &Filters) -> ApiResult<Option<Timestamp>> {
     let Some(text) = filters.get("until").and_then(|values| values.first()) else {
         return Ok(None);
@@ -262,11 +264,12 @@ pub(crate) fn until(filters: &Filters) -> ApiResult<Option<Timestamp>> {
     if filters.get("until").is_some_and(|values| values.len() > 1) {
         return Err(ApiError::bad_request("more than one until filter specified"));
     }
-    // Here `0` is 1970. Reading it as "not set" would prune everything.
+    // In this filter, `0` means the Unix epoch. Treating it as "not set" would prune everything.
     Ok(Some(crate::time::parse_time("until", text, crate::time::now())?.unwrap_or_default()))
 }
 
-/// Whether a value passes a filter: no filter, or one of its values is accepted by `accepts`.
+/// Whether an object passes the filter `key`: either the filter is absent, or `accepts` returns
+/// true for one of its values.
 pub(crate) fn passes(filters: &Filters, key: &str, mut accepts: impl FnMut(&str) -> bool) -> bool {
     match filters.get(key) {
         Some(values) if !values.is_empty() => values.iter().any(|value| accepts(value)),

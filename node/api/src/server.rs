@@ -48,11 +48,11 @@ pub struct ApiOptions {
     pub status: Arc<dyn StatusOps>,
     /// Version of Shoal.
     pub version: String,
-    /// The commit that it was built from.
+    /// The git commit that Shoal was built from.
     pub git_commit: String,
 }
 
-/// A server whose sockets listen.
+/// An API server whose sockets are already listening.
 pub struct ApiServer {
     listeners: Vec<Listener>,
     api: Api,
@@ -60,7 +60,7 @@ pub struct ApiServer {
     port: Option<PortOptions>,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 struct Serving {
     api: Api,
     table: Table,
@@ -109,7 +109,7 @@ impl ApiServer {
         self
     }
 
-    /// Also serves the managers that reach into this node's tasks.
+    /// Also serves the tunnels through which managers access this node's tasks.
     #[must_use]
     pub fn with_tunnels(self, tunnels: TunnelClients) -> Self {
         Self { tunnels: Some(tunnels), ..self }
@@ -149,7 +149,7 @@ impl ApiServer {
         serving.tracker.close();
         if tokio::time::timeout(DRAIN_MAX, serving.tracker.wait()).await.is_err() {
             let count = serving.tracker.len();
-            tracing::warn!(count, "unfinished requests end with the daemon");
+            tracing::warn!(count, "the daemon is stopping; aborting unfinished requests");
         }
         open
     }

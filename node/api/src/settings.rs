@@ -6,9 +6,9 @@ use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 /// The settings in force. A reload changes them.
 #[derive(Debug, Clone, Default)]
 pub struct DaemonSettings {
-    /// Stays the same for as long as the data root exists.
+    /// The daemon's id. It stays the same for as long as the data root exists.
     pub id: String,
-    /// The name of this node in the authors of events.
+    /// This node's name, as it appears in the author of an event (`USER@NODE`).
     pub hostname: String,
     pub debug: bool,
     pub experimental: bool,

@@ -29,13 +29,12 @@ const RESTART_WAIT: Duration = Duration::from_secs(5);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How often `socket-keeper` checks that the socket still has a file.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-const NO_DAEMON: &str =
-    "the daemon is not running: start it on the host, and this socket works again";
+const NO_DAEMON: &str = "the daemon is not running: start it on the host to use this socket again";
 
 /// The file of one listening socket. It has one of two names, depending on whether a daemon runs.
 #[derive(Debug, Clone)]
 pub(crate) struct SocketInode {
-    /// Where clients connect. Absolute.
+    /// The absolute path to which clients connect.
     pub(crate) path: PathBuf,
     pub(crate) inode: u64,
 }
@@ -62,7 +61,7 @@ impl SocketInode {
     }
 }
 
-/// The name of `socket` while no daemon runs.
+/// Returns the path to which `socket` is renamed while no daemon runs.
 pub(crate) fn parked_path(socket: &Path) -> PathBuf {
     socket.with_added_extension("kept")
 }
@@ -118,7 +117,7 @@ pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     let peer =
         nix::sys::socket::getsockopt(&connection, nix::sys::socket::sockopt::PeerCredentials);
     if peer?.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(io::Error::other("it belongs to another user"));
+        return Err(io::Error::other("`socket-keeper` is running as another user"));
     }
     connection.set_read_timeout(Some(ANSWER_WAIT_MAX))?;
     let mut byte = [0];
@@ -162,8 +161,8 @@ pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
 }
 
 async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> io::Result<()> {
-    // Two daemons may be connected for a moment: the extra one is still stopping, or will find the
-    // socket in use.
+    // Track a set of connections, because two daemons may be connected for a moment. The extra
+    // daemon is either still stopping, or will find the socket in use.
     let mut daemons = FuturesUnordered::new();
     let gone = async {
         // Check twice, because a daemon may rename the file between the checks of its two names,

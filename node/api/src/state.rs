@@ -35,15 +35,16 @@ pub(crate) struct Api {
     pub(crate) git_commit: Arc<str>,
     /// The keys of the providers of OpenID Connect.
     pub(crate) issuers: Arc<shoal_oidc::Issuers>,
-    /// Has [`STRANGER_TURNS`] permits.
+    /// Limits concurrent requests to the leader on behalf of unauthenticated clients. It has
+    /// [`STRANGER_TURNS`] permits.
     pub(crate) stranger_turns: Arc<Semaphore>,
     pub(crate) turns: Arc<Turns>,
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,
 }
 
-/// This node's engine. It knows nothing of stacks, so a handler gets it only through
-/// [`Api::engine`].
+/// This node's engine, behind a permission check. The engine does not enforce per-stack access, so
+/// handlers get it only through [`Api::engine`].
 #[derive(Clone)]
 pub(crate) struct GuardedEngine(EngineHandle);
 
@@ -54,7 +55,7 @@ impl From<EngineHandle> for GuardedEngine {
 }
 
 impl Api {
-    /// A copy that serves `caller`.
+    /// Returns a copy of this state for handling the requests of `caller`.
     pub(crate) fn for_caller(&self, caller: Caller) -> Self {
         let api = Self { caller, ..self.clone() };
         Self { engine: api.engine.0.on_behalf_of(&api.author()).into(), ..api }

@@ -27,12 +27,12 @@ pub(crate) const RAW_STREAM: &str = "application/vnd.docker.raw-stream";
 /// Media type of standard output and standard error in frames.
 pub(crate) const MULTIPLEXED_STREAM: &str = "application/vnd.docker.multiplexed-stream";
 pub(crate) const JSON: &str = "application/json";
-/// The forms of a stream of JSON values that a client may ask for.
+/// The media types that a client may request for a stream of JSON values.
 const JSON_STREAMS: [&str; 3] = ["application/jsonl", "application/x-ndjson", JSON_SEQUENCE];
 /// RFC 7464: each value follows a record separator.
 const JSON_SEQUENCE: &str = "application/json-seq";
 const CHUNK_LINES_MAX: usize = 32;
-/// Bytes of a frame's head: stream, three zeros, length.
+/// The length of a frame header: one byte for the stream, three zero bytes, and the payload length.
 const FRAME_HEAD_LEN: usize = 8;
 
 /// The media type of a container's output.
@@ -40,7 +40,8 @@ pub(crate) const fn output_type(tty: bool) -> &'static str {
     if tty { RAW_STREAM } else { MULTIPLEXED_STREAM }
 }
 
-/// Before 1.42, all output has the media type of a terminal's.
+/// Sets the response's media type for the client's API version. Before 1.42, multiplexed output is
+/// also labelled as a raw stream.
 pub(crate) fn typed_for(version: ApiVersion, mut response: Response) -> Response {
     if version.before(42)
         && let Some(media_type) = response.headers_mut().get_mut(CONTENT_TYPE)
@@ -51,7 +52,7 @@ pub(crate) fn typed_for(version: ApiVersion, mut response: Response) -> Response
     response
 }
 
-/// The form of a stream of JSON values that the client prefers.
+/// Returns the media type that the client prefers for a stream of JSON values.
 pub(crate) fn json_stream_type(headers: &http::HeaderMap, version: ApiVersion) -> &'static str {
     let lists = headers.get_all(http::header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
     let mut best = (0.0, if version.since(52) { JSON_STREAMS[0] } else { JSON });
@@ -77,8 +78,8 @@ pub(crate) fn json_records(
     streaming(api, media_type, values.map(move |value| format!("{start}{value}\n").into()))
 }
 
-/// The answer of a route of `/shoal/v1` that has one JSON value on each line. Lines that are ready
-/// share a chunk.
+/// Returns a `/shoal/v1` response with one JSON value per line. Lines that are ready at the same
+/// time are sent in one chunk.
 pub(crate) fn v1_lines(
     api: &Api,
     lines: BoxStream<'static, impl Serialize + Send + 'static>,
@@ -98,7 +99,8 @@ pub(crate) fn frame(tty: bool, stream: StdStream, parts: &[&[u8]]) -> Bytes {
             StdStream::Stderr => 2,
         });
         out.put_bytes(0, 3);
-        // A chunk is never near 4 GiB: it was one read or one line.
+        // The length always fits in a `u32`, because a chunk comes from a single read or a single
+        // line.
         out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
     }
     for part in parts {
@@ -122,7 +124,8 @@ pub(crate) fn streaming(
     ([(CONTENT_TYPE, media_type)], Body::from_stream(body)).into_response()
 }
 
-/// An archive. If it can't be completed the connection is broken off, so that the client notices.
+/// Returns a response that streams a tar archive. If the archive can't be completed, the connection
+/// is aborted so that the client notices.
 pub(crate) fn tar_response(tar: shoal_engine::TarStream) -> Response {
     let tar = futures_util::TryStreamExt::inspect_err(
         tar,
@@ -141,12 +144,13 @@ pub(crate) fn json_lines(
     streaming(api, "application/json", lines)
 }
 
-/// One object and its line end.
+/// Encodes a value as JSON, followed by a line ending.
 pub(crate) fn json_line(value: &impl Serialize) -> Bytes {
     (to_json(value) + "\r\n").into()
 }
 
-/// The JSON of a value of the API. That can't fail, because all of its maps have text as keys.
+/// Encodes an API value as JSON. This can't fail, because all maps in the API's types have string
+/// keys.
 pub(crate) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }

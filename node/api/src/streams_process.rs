@@ -1,8 +1,8 @@
 //! `shoal streams`: takes over the streams and execs of a daemon that has stopped, and exits when
 //! the last of them ends.
 //!
-//! It is the stopped daemon's own binary, so the format of a [`Job`] needs no version. It accepts
-//! no new clients.
+//! This process runs the same binary as the stopped daemon, so the format of a [`Job`] needs no
+//! version. It accepts no new clients.
 
 use crate::feed::{Feed, Wait, wait_line};
 use crate::hangup;
@@ -43,9 +43,9 @@ pub(crate) enum Job {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OpenResponse {
-    /// Already in HTTP's encoding.
+    /// The response bytes that have not been sent yet, already encoded for HTTP.
     pub(crate) unsent: Vec<u8>,
-    /// `None` if `unsent` completes the response.
+    /// The source of the rest of the body. `None` if `unsent` completes the response.
     pub(crate) feed: Option<Feed>,
     pub(crate) chunked: bool,
 }
@@ -168,13 +168,15 @@ async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     match (ask(daemon, Method::POST, &path).await, code) {
         (Some(answer), _) => answer,
         (None, Some(code)) => wait_line(code, ""),
-        (None, None) => {
-            wait_line(EXIT_UNKNOWN, "the daemon has stopped, and no new daemon knows the container")
-        }
+        (None, None) => wait_line(
+            EXIT_UNKNOWN,
+            "the daemon has stopped, and no restarted daemon has a record of the container",
+        ),
     }
 }
 
-/// The body of the next daemon's answer. `None` if it refuses, or if no daemon comes.
+/// Sends a request to the next daemon, and returns the response body. Returns `None` if the daemon
+/// refuses the request, or if no daemon starts in time.
 async fn ask(daemon: &Path, method: Method, path: &str) -> Option<Bytes> {
     let mut last_seen = Instant::now();
     while last_seen.elapsed() < DAEMON_WAIT_MAX {

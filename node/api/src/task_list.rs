@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 /// One entry of `GET /tasks`.
 pub(crate) struct Row {
     pub(crate) task: Task,
-    /// `None`: the row is a task of the store.
+    /// The replaced container that this row represents. `None` if the row is a real task from the
+    /// store.
     pub(crate) origin: Option<Origin>,
 }
 
@@ -25,7 +26,8 @@ pub(crate) struct Origin {
 
 /// The task, followed by its replaced containers, newest first.
 pub(crate) fn rows(task: Task) -> Vec<Row> {
-    // The last container of a task that has ended is shown by the task itself.
+    // The last container of a finished task gets no extra row, because the task's own row already
+    // shows it.
     let own = task.status.container.as_ref().filter(|_| task.status.state.is_terminal());
     let mut seen: BTreeSet<_> = own.map(|own| own.container_id).into_iter().collect();
     let exits = task.status.exits.iter().rev().filter_map(|exit| Some((exit, exit.container_id?)));
@@ -35,7 +37,8 @@ pub(crate) fn rows(task: Task) -> Vec<Row> {
     rows
 }
 
-/// `rank` is 1 for the newest replaced container.
+/// Builds the synthetic row for a replaced container. `rank` is 1 for the most recently replaced
+/// container.
 fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> Row {
     let (state, message, err) = if exit.is_success() {
         (TaskState::Complete, "finished", String::new())

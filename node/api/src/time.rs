@@ -23,7 +23,7 @@ pub(crate) fn unix_seconds(at: Timestamp) -> i64 {
     at.seconds()
 }
 
-/// Now by this machine's wall clock.
+/// Returns the current time from this machine's wall clock.
 pub(crate) fn now() -> Timestamp {
     SystemTime::now().into()
 }
@@ -48,7 +48,8 @@ pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<O
     ))
 }
 
-/// Unix seconds may have more decimals than a timestamp holds.
+/// Truncates a Unix time in seconds to nine decimals, because a timestamp has only nanosecond
+/// precision.
 fn cut_to_nanoseconds(text: &str) -> &str {
     match text.split_once('.') {
         Some((whole, decimals)) if decimals.bytes().all(|byte| byte.is_ascii_digit()) => {

@@ -34,7 +34,7 @@ impl Rest {
         Body::new(Upload { body: Some(body), rest: self.clone(), stopping: stopping.clone() })
     }
 
-    /// Waits a while for the rest of a body that the handler has already dropped.
+    /// Waits, with a timeout, until the rest of a body that the handler has dropped is drained.
     pub(crate) async fn taken(&self) {
         let reading = self.0.lock().take();
         if let Some(reading) = reading {

@@ -1,14 +1,14 @@
-//! The version of Docker's API that a request asks for. Answers differ by it.
+//! The Docker API version that a request specifies. Responses depend on this version.
 
 use crate::error::{ApiError, ApiResult};
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use http::{Extensions, Uri};
 
-/// Newest version of Docker's API that is spoken.
+/// The newest supported version of Docker's API.
 pub const API_VERSION: &str = "1.57";
 
-/// Oldest version of Docker's API that is spoken.
+/// The oldest supported version of Docker's API.
 pub const API_VERSION_MIN: &str = "1.24";
 
 const MINOR_MAX: u32 = 57;
@@ -35,12 +35,13 @@ impl ApiVersion {
         self.0 >= minor
     }
 
-    /// The version that the server has noted in a request.
+    /// Returns the version that the server has stored in the request's extensions.
     pub(crate) fn of(extensions: &Extensions) -> Self {
         extensions.get().copied().unwrap_or_default()
     }
 
-    /// Takes `/v1.xx` off a URI. Versions that are not spoken are refused.
+    /// Removes the `/v1.xx` prefix from a URI, and returns that version. Unsupported versions are
+    /// refused.
     pub(crate) fn strip(uri: &mut Uri) -> ApiResult<Self> {
         let Some((text, asked, rest)) = uri.path_and_query().and_then(|it| split(it.as_str()))
         else {
@@ -70,7 +71,8 @@ impl<S: Sync> FromRequestParts<S> for ApiVersion {
     }
 }
 
-/// The version as it is written, its two numbers, and what follows it.
+/// Splits a path's version prefix. Returns the version's text, its major and minor numbers, and the
+/// rest of the path.
 fn split(path: &str) -> Option<(&str, (u32, u32), &str)> {
     let path = path.strip_prefix("/v")?;
     let (text, rest) = path.split_at(path.find('/')?);

@@ -32,7 +32,7 @@ pub(crate) fn file_name(url: &Url) -> PathBuf {
 pub(crate) fn without_login(text: &str) -> String {
     match Url::parse(text) {
         Ok(url) if url.has_host() => format!("{}://{}", url.scheme(), &url[Position::BeforeHost..]),
-        // scp's syntax has no password.
+        // An scp-style address can't contain a password, so it is returned unchanged.
         _ if text.starts_with("git@") => text.to_owned(),
         _ => mask_credentials(text),
     }
@@ -43,16 +43,16 @@ pub(crate) fn switch(name: &str, text: &str) -> Result<bool> {
     shoal_engine::parse_bool(text).ok_or_else(wrong)
 }
 
-/// A git URL, taken apart.
+/// A parsed git URL.
 #[derive(Debug, PartialEq)]
 pub(crate) struct GitAddress<'a> {
-    /// What `git` is told to fetch.
+    /// The URL that is passed to `git` for fetching.
     pub(crate) url: String,
     /// The parsed `url`, if its scheme is HTTP or HTTPS.
     pub(crate) http: Option<Url>,
     pub(crate) revision: String,
     pub(crate) directory: &'a str,
-    /// The start of the commit's id.
+    /// A prefix of the expected commit id.
     pub(crate) checksum: &'a str,
     pub(crate) keeps_git_dir: Option<bool>,
     pub(crate) has_submodules: bool,
@@ -129,7 +129,7 @@ mod tests {
             ("git@host:me/r.git#:docs", ["git@host:me/r.git", "HEAD", "docs", ""]),
             ("ssh://host/r?branch=b&subdir=d", ["ssh://host/r", "refs/heads/b", "d", ""]),
             ("git://host/r?tag=v1&commit=abc", ["git://host/r", "refs/tags/v1", "", "abc"]),
-            // Read as it stands, this would lead git to the server `evil`.
+            // If this URL were passed on unchanged, git would connect to the server `evil`.
             (r"https://host\@evil/r.git", ["https://host/@evil/r.git", "HEAD", "", ""]),
         ] {
             let found = GitAddress::parse(text).unwrap();

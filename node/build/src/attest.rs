@@ -34,7 +34,8 @@ const SCAN_DESTINATION: &str = "/run/out";
 const SBOM_BYTES_MAX: u64 = 32 << 20;
 const SBOM_FILES_MAX: usize = 64;
 
-/// The attestations that the client wants for the job's present platform.
+/// Generates the attestations that the client has requested, for the platform that the job is
+/// currently building.
 pub(crate) async fn attest(
     job: &Job<'_>,
     stage: &Stage,
@@ -106,7 +107,7 @@ async fn scan(
     let id = create_container(job.engine, &job.options, name, config).await?;
     let outcome = follow(job, &scanner, id).await;
     if let Err(err) = remove_container(job.engine, &id.to_string()).await {
-        // The note about the container is left on disk, so that the next daemon removes the
+        // Leave the container's cleanup note on disk, so that the next daemon removes the
         // container.
         std::mem::forget(note);
         return outcome.and(Err(err));
@@ -130,7 +131,11 @@ fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
     for name in names {
         let name = String::from_utf8_lossy(&name).into_owned();
         let bytes = root.read(Path::new(&name), space + 1)?.unwrap_or_default();
-        let too_large = || io::Error::other(format!("they have more than {SBOM_BYTES_MAX} bytes"));
+        let too_large = || {
+            io::Error::other(format!(
+                "the SBOM files are larger than {SBOM_BYTES_MAX} bytes in total"
+            ))
+        };
         space = space.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
         let predicate = predicate_of(&name, &bytes)?;
         // JSON numbers can get longer when they are serialized again, so that growth counts against
@@ -207,7 +212,10 @@ fn write_statements(root: &Root, all: &[Attestation], time: i64) -> io::Result<(
     for one in all {
         let Some(name) = &one.file else { continue };
         if root.node(Path::new(name)).is_ok() {
-            return Err(io::Error::other(format!("the result has a file `{name}`: rename it")));
+            return Err(io::Error::other(format!(
+                "the build result already has a file `{name}`, which conflicts with an \
+                 attestation: rename it"
+            )));
         }
         let text = one.statement(&subjects);
         let entry = Entry::new(name.as_str(), Kind::File, 0o644);

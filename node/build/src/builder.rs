@@ -28,7 +28,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// Containers that one build runs at a time.
+/// The maximum number of containers that one build runs at a time.
 const RUNS_AT_ONCE_MAX: usize = 8;
 
 /// The builder of one engine.
@@ -36,7 +36,7 @@ pub struct Builder {
     engine: EngineHandle,
     workspace: Workspace,
     recovered: OnceCell<()>,
-    /// Read when it is first needed.
+    /// The build cache. It is loaded when it is first needed.
     cache: OnceCell<Cache>,
     neighbours: OnceLock<Arc<dyn StepSource>>,
     turns: Turns,
@@ -52,7 +52,7 @@ pub struct Build {
 }
 
 impl Build {
-    /// Reads the Dockerfile.
+    /// Parses the context's Dockerfile, and plans the build for each platform.
     pub fn new(context: Context, options: BuildOptions) -> BoxFuture<'static, Result<Self>> {
         let read = move || Ok(Self::read(context, options));
         Box::pin(async { blocking("read the Dockerfile", read).await? })
@@ -85,7 +85,7 @@ impl Build {
         Ok(Self { plan: Plan::new(&context.dockerfile, &options)?, options, context, more })
     }
 
-    /// `--call=targets` or `--call=outline`, in BuildKit's JSON.
+    /// Returns the response to `--call=targets` or `--call=outline`, in BuildKit's JSON format.
     pub fn describe(self, call: &str) -> BoxFuture<'static, Result<serde_json::Value>> {
         let call = call.to_owned();
         let describe = move || match call.as_str() {
@@ -98,14 +98,14 @@ impl Build {
         Box::pin(async { blocking("describe the Dockerfile", move || Ok(describe())).await? })
     }
 
-    /// The name and the text of its Dockerfile.
+    /// Returns the name and the text of the build's Dockerfile.
     pub fn dockerfile(&self) -> (&str, &str) {
         (&self.context.dockerfile_name, &self.context.dockerfile)
     }
 }
 
 impl Builder {
-    /// Touches no file yet.
+    /// Creates the builder. This does not access any file yet.
     pub fn new(engine: EngineHandle) -> Self {
         Self {
             workspace: Workspace::new(&engine),
@@ -149,7 +149,8 @@ impl Builder {
         }))
     }
 
-    /// Receives the Dockerfile, and the context unless it is a directory of the client.
+    /// Receives the Dockerfile. Also receives the build context, unless the context is a directory
+    /// on the client.
     pub fn receive<'a>(
         &'a self,
         source: ContextSource,
@@ -171,10 +172,11 @@ impl Builder {
         Box::pin(async move { kept_context::fingerprints(self.cache().await?, stack, name).await })
     }
 
-    /// Receives the differences from the context that is kept under `name`, and returns the whole
-    /// archive.
+    /// Receives a delta against the build context that is cached under `name`, and returns the
+    /// complete archive.
     ///
-    /// Fails with [`BuildError::StaleContext`] if they refer to a context that is no longer kept.
+    /// Fails with [`BuildError::StaleContext`] if the delta refers to a context that is no longer
+    /// cached.
     pub fn apply_delta<'a>(
         &'a self,
         stack: Option<&'a str>,
@@ -240,7 +242,8 @@ impl Builder {
         }
     }
 
-    /// Waits for a slot for a stack's build. The build's client is notified if it has to wait.
+    /// Waits for a free build slot, if the build is confined to a stack. The build's client is
+    /// notified if it has to wait.
     async fn turn(&self, build: &Build, progress: &mpsc::Sender<Progress>) -> Result<Option<Turn>> {
         let Some(stack) = build.options.stack() else { return Ok(None) };
         let requester = Requester { user: build.options.user.clone(), stack: stack.to_owned() };
@@ -325,7 +328,7 @@ impl Builder {
         })
     }
 
-    /// The entries of the cache that take space.
+    /// Returns the cache entries that use disk space.
     pub fn usage(&self) -> BoxFuture<'_, Result<Vec<CacheUsage>>> {
         Box::pin(async {
             Ok(self
@@ -339,7 +342,8 @@ impl Builder {
         })
     }
 
-    /// The stacks that have entries in the cache, each with the time at which one was last used.
+    /// Returns the stacks that have cache entries, each with the time at which one of its entries
+    /// was last used.
     pub fn cached_stacks(&self) -> BoxFuture<'_, Result<BTreeMap<String, Timestamp>>> {
         Box::pin(async { Ok(self.cache().await?.stacks().await) })
     }

@@ -105,7 +105,7 @@ pub(crate) fn now() -> Timestamp {
 }
 
 impl Cache {
-    /// Blocks.
+    /// Opens the cache in `dir`. This function blocks.
     pub(crate) fn open(dir: PathBuf, store: ImageStore) -> Self {
         let list = state::read(&dir.join(LIST_FILE)).unwrap_or_default();
         let mut records: BTreeMap<Digest, Record> =
@@ -118,7 +118,8 @@ impl Cache {
         Self { dir, store, records: Mutex::new(records) }
     }
 
-    /// Finds a record, or else adds `fallback`.
+    /// Returns the record for `key`, and marks it as used. If there is no such record, inserts and
+    /// returns `fallback`.
     pub(crate) async fn touch(&self, key: &Digest, fallback: Option<Record>) -> Option<Record> {
         let mut records = self.records.lock().await;
         let Some(record) = records.get_mut(key) else {
@@ -178,7 +179,7 @@ impl Cache {
         stacks
     }
 
-    /// Least recently used first.
+    /// Returns the usage of each cache record, least recently used first.
     fn describe(&self, records: &BTreeMap<Digest, Record>) -> Vec<CacheUsage> {
         let images = self.store.list();
         let listed: BTreeSet<_> = images

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 /// A tar archive.
 pub type Archive = Box<dyn AsyncRead + Send + Unpin>;
 
-/// Something that a build is about to read.
+/// An input that a build is about to read.
 #[derive(Debug, Clone, Copy)]
 pub enum Input<'a> {
     Image(&'a Reference),

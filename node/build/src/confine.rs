@@ -52,7 +52,7 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         credentials: _,
         secrets: _,
         client: _,
-        // The daemon sets it.
+        // This field is set by the daemon, not by the client.
         user: _,
         contexts,
         names,
@@ -89,7 +89,7 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
     refuse(pushes_cache, "`--cache-to` with a registry")?;
     refuse(*pushes, "a push to a registry")?;
     *host = confined_host(host)?;
-    // No container of a step is kept, because only an admin could inspect or remove it.
+    // Step containers are never kept, because only an admin could inspect or remove them.
     *keep = KeepContainers::None;
     *own_scope = Some(scope);
     Ok(())
@@ -117,7 +117,8 @@ fn refuse(is_asked_for: bool, what: &str) -> Result<()> {
 
 fn refusal(what: &str) -> BuildError {
     BuildError::Forbidden(format!(
-        "a build for a stack can't have {what}: leave that out, or have an admin build the image"
+        "a build for a stack can't use {what}: build without it, or ask an admin to build the \
+         image"
     ))
 }
 
@@ -174,8 +175,8 @@ pub(crate) async fn create_container(
     Ok(engine.create(name, config).await?.id)
 }
 
-/// The network has IPv6 if the default bridge has, so that all builds have the same outbound
-/// access.
+/// Creates the network for confined builds if it is missing. The network has IPv6 if the default
+/// bridge does, so that all builds have the same outbound access.
 async fn ensure_network(engine: &EngineHandle) -> Result<()> {
     let has_ipv6 =
         |name: &str| matches!(engine.network_find(name), Ok(Some(found)) if found.has_family(true));

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Where and how sources are written.
+/// The destination of a copy, and the metadata to set on the copied files.
 struct Destination {
     path: PathBuf,
     /// Whether the destination is a directory, even if it does not exist yet.
@@ -92,7 +92,7 @@ pub(crate) async fn copy(
     edit(job, stage, miss, &below, Box::new(write)).await
 }
 
-/// The part of the stage's current files that the result of a copy depends on.
+/// Returns the part of the stage's current files that the result of a copy depends on.
 async fn copy_base(
     job: &Job<'_>,
     stage: &Stage,
@@ -104,7 +104,7 @@ async fn copy_base(
     let to = Arc::clone(to);
     let has_times = job.plan.epoch.is_some();
     let way =
-        blocking("look at the destination", move || to.way_if_free(&sources, &root, has_times))
+        blocking("inspect the destination", move || to.way_if_free(&sources, &root, has_times))
             .await?;
     Ok(way.unwrap_or_else(|| CopyBase::Everything(stage.top().cloned())))
 }
@@ -236,7 +236,7 @@ async fn remote(
     let secrets = job.options.all_secrets();
     let mismatch = |found: &str| {
         let url = shoal_http::mask_credentials(url);
-        invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
+        invalid(format!("digest mismatch: `{url}` has {found}, which does not match --checksum"))
     };
     if address::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);

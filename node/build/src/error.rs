@@ -11,7 +11,7 @@ use std::io;
 pub enum BuildError {
     #[error(transparent)]
     Syntax(#[from] SyntaxError),
-    /// The Dockerfile, the context and the options don't fit together.
+    /// The Dockerfile, the context and the options are inconsistent with each other.
     #[error(transparent)]
     Invalid(#[from] InstructionError),
     /// Any other error, together with its location in the Dockerfile.
@@ -37,7 +37,7 @@ pub enum BuildError {
     #[error("the build was cancelled")]
     Cancelled,
     /// Another build has replaced the kept context that a delta refers to, or it was pruned.
-    #[error("the kept context has changed meanwhile: send the whole context")]
+    #[error("the cached build context has changed or was pruned: send the whole context")]
     StaleContext,
     /// The build is confined to a stack, and requests something that such a build may not do.
     #[error("permission denied: {0}")]
@@ -98,7 +98,7 @@ pub(crate) fn invalid(reason: impl ToString) -> BuildError {
     InstructionError(reason.to_string()).into()
 }
 
-/// Adapter for `map_err`.
+/// Returns a function for `map_err` that wraps an I/O error with the `action` that failed.
 pub(crate) fn failed(action: &str) -> impl Fn(io::Error) -> BuildError {
     move |err| BuildError::Io { action: action.to_owned(), err }
 }

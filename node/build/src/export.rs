@@ -9,7 +9,8 @@ use serde_json::Value;
 use shoal_image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
 use shoal_model::primitives::error::chain;
 
-/// Returns the descriptor of the cache in the client's layout, if there is one.
+/// Exports the build cache to every `--cache-to` destination. If one of them is an OCI layout on
+/// the client, returns the descriptor of the cache in that layout.
 pub(crate) async fn export(
     job: &Job<'_>,
     targets: &[Stage],
@@ -75,9 +76,9 @@ async fn send(job: &Job<'_>, image: &Image, to: &CacheExport) -> Result<Option<V
         CachePlace::Layout(id) => {
             let client = job.options.client.as_ref();
             let client =
-                client.ok_or_else(|| invalid("a cache of type `local` needs a session"))?;
+                client.ok_or_else(|| invalid("a cache of type `local` needs a client session"))?;
             let put = job.unless_cancelled(client.put_image(id, job.engine.image_store(), image));
-            put.await?.map(Some).map_err(failed("write the cache at the client"))
+            put.await?.map(Some).map_err(failed("write the cache to the client"))
         }
     }
 }

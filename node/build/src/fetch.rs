@@ -32,7 +32,8 @@ use url::{Position, Url};
 /// The memory limit for each `git` process. It is needed because a repository of a few kilobytes
 /// can expand to billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
-/// The most output of `git` that is kept, because a server can make it print without end.
+/// The maximum number of bytes of `git` output that are kept. The limit is needed because a server
+/// can make `git` print endlessly.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
 const SSH_SETTING: &str = "core.sshCommand";
 /// Runs ssh without this machine's settings and keys. As in BuildKit, any host key is accepted
@@ -84,7 +85,7 @@ pub(crate) async fn download(
     work.await.map_err(failed(&format!("download `{}`", mask_credentials(url))))
 }
 
-/// A commit's files.
+/// The checked-out files of a git commit.
 pub(crate) struct Checkout {
     /// The directory that the git address selects.
     pub(crate) root: Root,
@@ -109,7 +110,7 @@ pub(crate) struct Cloning<'a> {
     pub(crate) reach: Reach,
     pub(crate) keeps_git_dir: bool,
     pub(crate) secrets: Secrets<'a>,
-    /// The client whose SSH agent `default` is used to log in.
+    /// The client whose SSH agent with the id `default` is used to authenticate to the git server.
     pub(crate) client: Option<Arc<dyn Client>>,
 }
 
@@ -120,7 +121,8 @@ impl Cloning<'_> {
         // redirects and submodules to any server.
         if self.reach != Reach::Anywhere {
             return Err(BuildError::Forbidden(format!(
-                "the daemon does not clone `{}` for a stack: check it out before the build, or in a RUN",
+                "a build for a stack is not allowed to clone `{}`: check the repository out \
+                 before the build, or in a RUN instruction",
                 mask_credentials(address)
             )));
         }
@@ -142,7 +144,9 @@ impl Cloning<'_> {
         let commit = run(&["rev-parse", "HEAD"]).await?;
         if !commit.starts_with(address.checksum) {
             let url = mask_credentials(url);
-            return Err(invalid(format!("`{url}` has {commit}, which is not its checksum")));
+            return Err(invalid(format!(
+                "`{url}` is at commit {commit}, which does not match the given checksum"
+            )));
         }
         if address.has_submodules {
             run(&["submodule", "-q", "update", "--init", "--recursive"]).await?;
@@ -151,7 +155,8 @@ impl Cloning<'_> {
         if keeps_git_dir {
             if mask_credentials(url) != url && dir.join(".gitmodules").exists() {
                 return Err(invalid(
-                    "the submodules would keep the URL's password in the image: leave out --keep-git-dir, or use the secret GIT_AUTH_TOKEN",
+                    "the submodules would store the URL's password in the image: omit \
+                     --keep-git-dir, or use the secret GIT_AUTH_TOKEN",
                 ));
             }
             // A fetched tag gets a local ref, so that `git describe` finds it.
@@ -185,7 +190,11 @@ impl Cloning<'_> {
         let client = match &self.client {
             Some(client) if client.has_agent("default").await => Arc::clone(client),
             _ if self.named_by == NamedBy::Client => return Ok(None),
-            _ => return Err(invalid("ADD over ssh needs your agent: build with `--ssh default`")),
+            _ => {
+                return Err(invalid(
+                    "ADD over ssh needs your SSH agent: build with `--ssh default`",
+                ));
+            }
         };
         let forwarding = failed("forward an agent");
         let listener =
@@ -248,7 +257,8 @@ fn open_directory(dir: &Path, directory: &Path, keeps_git_dir: bool) -> io::Resu
     Ok(Root::from_fd(root.node(&directory.join("."))?.fd))
 }
 
-/// `settings` are passed in the environment, which only root can read.
+/// Runs `git` with `args` in `dir`. `settings` are passed in its environment, which only root can
+/// read.
 async fn git(
     dir: &Path,
     named_by: NamedBy,
@@ -292,8 +302,9 @@ async fn git(
     }
 }
 
-/// Starts a program in the [`sandbox`], from a thread that lasts until the sender is dropped. The
-/// kernel kills the program when that thread ends, and any of tokio's threads may end early.
+/// Starts a program in the [`sandbox`] from a dedicated thread, which lives until the returned
+/// sender is dropped. A tokio thread can't be used, because it may end early, and the kernel kills
+/// the program when the thread that started it ends.
 async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender<Infallible>)> {
     sandbox().confine(command.as_std_mut());
     let (started, starting) = tokio::sync::oneshot::channel();
@@ -329,8 +340,8 @@ async fn start_of(pipe: Option<impl tokio::io::AsyncRead + Unpin>) -> Result<Str
     Ok(String::from_utf8_lossy(&start).trim().to_owned())
 }
 
-/// A process group that is killed when this is dropped, or when the daemon dies. git's helpers do
-/// not end with git.
+/// A process group that is killed when this value is dropped, or when the daemon dies. It is needed
+/// because git's helper processes do not exit together with git.
 struct Group {
     id: Pid,
     /// The process group leader: a shell that kills the group when a pipe closes, which only the
@@ -352,7 +363,7 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         if let Err(err) = killpg(self.id, Signal::SIGKILL) {
-            tracing::debug!(%err, "git had ended already");
+            tracing::debug!(%err, "git had already exited");
         }
     }
 }

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Longest Dockerfile and `.dockerignore`.
+/// The maximum size of a Dockerfile or a `.dockerignore` file.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
 /// If a step needs more paths than this, it requests the whole directory.
 const PATHS_MAX: usize = 256;
@@ -254,7 +254,7 @@ pub(crate) fn blame_context(err: io::Error) -> io::Error {
         Errno::ELOOP,
         Errno::EMLINK,
         Errno::EFBIG,
-        // A hard link to a directory.
+        // Creating a hard link to a directory fails with this error.
         Errno::EPERM,
     ];
     // An error that was wrapped with its file's name has lost its errno, so only the kinds are

@@ -55,7 +55,7 @@ pub enum ImportError {
 }
 
 impl ImportError {
-    /// The source has failed with `err`.
+    /// Creates the error for a source that has failed with `err`.
     pub fn unavailable(err: impl std::error::Error + Send + Sync + 'static) -> Self {
         Self::Unavailable(Box::new(err))
     }

@@ -39,7 +39,7 @@ pub(crate) struct Job<'a> {
     pub(crate) engine: &'a EngineHandle,
     pub(crate) workspace: &'a Workspace,
     pub(crate) cache: &'a Cache,
-    /// The `--cache-from` sources, opened for the first step.
+    /// The `--cache-from` sources. They are opened when a step is first looked up in them.
     pub(crate) imports: OnceCell<Vec<Box<dyn StepSource>>>,
     /// The caches of other nodes, which are queried for steps that this node's cache lacks.
     pub(crate) neighbours: Option<&'a dyn StepSource>,
@@ -48,7 +48,7 @@ pub(crate) struct Job<'a> {
     pub(crate) plan: Plan,
     pub(crate) progress: mpsc::Sender<Progress>,
     pub(crate) cancel: CancellationToken,
-    /// One for each stage.
+    /// The execution state of each stage.
     pub(crate) slots: Vec<Slot>,
     /// One permit for each container that may run.
     pub(crate) containers: Semaphore,
@@ -65,7 +65,7 @@ pub(crate) struct Slot {
     pub(crate) result: SetOnce<Stage>,
 }
 
-/// A step that the cache does not have.
+/// A step that was not found in the cache.
 pub(crate) struct Miss {
     key: CacheKey,
     text: String,
@@ -493,7 +493,7 @@ impl Job<'_> {
     }
 }
 
-/// A sink that fails once the build is cancelled, even in the middle of a file.
+/// Wraps `sink` so that it fails once the build is cancelled, even in the middle of a file.
 pub(crate) fn cancellable<'a>(
     cancel: &'a CancellationToken,
     sink: &'a mut Sink<'_>,

@@ -32,7 +32,7 @@ pub(crate) async fn fingerprints(
     name: &str,
 ) -> Result<Vec<u8>> {
     let path = cache.mount_dir(&key(stack, name)).join(BASE_FILE);
-    blocking("read the kept build context", move || Ok(Base::open(&path).fingerprints())).await
+    blocking("read the cached build context", move || Ok(Base::open(&path).fingerprints())).await
 }
 
 /// Returns the archive that `delta` describes, and keeps it instead of the previous archive.

@@ -14,7 +14,7 @@ const KEY_VERSION: u32 = 5;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CacheKey(pub(crate) Digest);
 
-/// What a step's result depends on, apart from the platform and `SOURCE_DATE_EPOCH`.
+/// The inputs that a step's result depends on, apart from the platform and `SOURCE_DATE_EPOCH`.
 #[derive(Serialize)]
 pub(crate) enum StepInputs<'a> {
     /// An instruction that changes no file.
@@ -73,7 +73,7 @@ pub(crate) struct CopyInputs<'a> {
 /// The part of a stage's files that the result of a copy depends on.
 #[derive(Serialize)]
 pub(crate) enum CopyBase {
-    /// `--link` copies into an empty root.
+    /// The copy depends on none of the stage's files, because `--link` copies into an empty root.
     Nothing,
     /// The copy overwrites nothing, so it depends only on its resolved destination and that path's
     /// ancestor directories.

@@ -81,7 +81,7 @@ impl Mount {
         // specification.
         if target == "/" || target.contains(':') {
             return Err(invalid(format!(
-                "invalid mount target `{target}`: name a target other than `/`, without a colon"
+                "invalid mount target `{target}`: the target must not be `/` or contain a colon"
             )));
         }
         let writable =
@@ -111,7 +111,7 @@ impl Mount {
         match &self.kind {
             MountKind::Bind(source) | MountKind::Cache { seed: Some(source), .. } => {
                 let node = source.node()?;
-                // Refuses devices and pipes.
+                // The source is opened only as a check: this fails for devices and pipes.
                 node.open()?;
                 return copy_tree(&node, path);
             }
@@ -220,7 +220,7 @@ async fn report_missing(
 /// The host resources held by the mounts of one RUN.
 #[derive(Default)]
 pub(crate) struct Mounted {
-    /// Whether each cache is needed exclusively.
+    /// For each cache mount's key, whether the step needs exclusive access to that cache.
     pub(crate) caches: BTreeMap<Digest, bool>,
     locks: Vec<Box<dyn Send + Sync>>,
     files: Vec<Scratch>,

@@ -12,7 +12,7 @@ use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Platforms of one build.
+/// The maximum number of platforms in one build.
 pub const PLATFORMS_MAX: usize = 32;
 
 /// The options of one build. It holds secrets, and so has no `Debug`.
@@ -64,7 +64,7 @@ pub struct BuildOptions {
     /// Merge all new layers into one.
     pub squash: bool,
     pub keep: KeepContainers,
-    /// Network and limits of each RUN.
+    /// The network mode and the resource limits for RUN steps.
     pub host: HostConfig,
     /// The credentials for each registry.
     pub credentials: BTreeMap<String, RegistryAuth>,
@@ -200,7 +200,7 @@ impl Attest {
                 "provenance" => {
                     (&mut attest.provenance, "mode=min|max, builder-id, inline-only or version=v1")
                 }
-                "sbom" => (&mut attest.sbom, "generator, or a parameter of it in capitals"),
+                "sbom" => (&mut attest.sbom, "generator, or a generator parameter in upper case"),
                 _ => {
                     return Err(OptionError::AttestationKind { kind });
                 }
@@ -288,7 +288,8 @@ impl CacheExport {
     }
 }
 
-/// Which containers of RUN steps stay for inspection. Those of a cancelled build never do.
+/// Which containers of RUN steps are kept for inspection. The containers of a cancelled build are
+/// never kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum KeepContainers {
     #[default]
@@ -312,7 +313,7 @@ pub enum StepEvent {
     Waiting(String),
     /// In a multi-platform build, the following steps are for this platform.
     Platform(Platform),
-    /// `of` is the number of the last instruction that may be needed.
+    /// The step has started. `of` is the number of the last instruction that the build may need.
     Started {
         of: usize,
         instruction: String,

@@ -56,9 +56,10 @@ pub(crate) fn unavailable(name: &str, options: &BuildOptions, why: impl ToString
     let reference = parse_unambiguous(name).filter(|name| stack_of(name).is_none());
     match (&options.scope, reference) {
         (Some(scope), Some(reference)) if !scope.allows(&reference) => invalid(format!(
-            "{why}; a build for a stack takes other images only from public registries: if the cluster or a private \
-             registry has this one, an admin can run `shoal stack allow {} --image {}` (a prefix that ends in `*`, in place \
-             of the stack's name, also covers its previews)",
+            "{why}; a build for a stack can use other images only from public registries. If this \
+             image is in the cluster or a private registry, ask an admin to run `shoal stack \
+             allow {} --image {}` (to cover the stack's previews too, replace its name with a \
+             prefix that ends in `*`)",
             scope.stack,
             reference.familiar_name()
         )),

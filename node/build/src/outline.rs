@@ -42,7 +42,7 @@ struct Argument<'a> {
     description: &'a str,
 }
 
-/// A secret or an ssh agent.
+/// A secret or an SSH agent that the build uses.
 #[derive(Serialize)]
 struct Needed {
     name: String,

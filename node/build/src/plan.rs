@@ -95,7 +95,9 @@ impl Plan {
             instruction.keyword == Keyword::Arg && instruction.text.contains("BUILDKIT_SBOM_SCAN_");
         if widens_scan && options.attest.sbom.is_some() {
             return Err(InstructionError(
-                "BUILDKIT_SBOM_SCAN_CONTEXT and BUILDKIT_SBOM_SCAN_STAGE are not supported: only the result is scanned".to_owned(),
+                "BUILDKIT_SBOM_SCAN_CONTEXT and BUILDKIT_SBOM_SCAN_STAGE are not supported: only \
+                 the final image is scanned"
+                    .to_owned(),
             ));
         }
         let at = self.instructions.len();
@@ -289,7 +291,8 @@ mod tests {
     #[test]
     fn a_stage_can_only_use_earlier_ones() {
         let plan = Plan::new(STAGES, &options(None, &[])).unwrap();
-        // `None` is an error, and `Some(None)` an image.
+        // In `expected`, `None` means an error, and `Some(None)` means that `from` refers to an
+        // image instead of a stage.
         for (from, user, expected) in [
             ("a", 3, Some(Some(2))),
             ("a", 2, Some(Some(0))),

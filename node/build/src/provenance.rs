@@ -16,7 +16,7 @@ const SLSA: &str = "https://slsa.dev/provenance/v1";
 const BUILD_TYPE: &str =
     "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md";
 
-/// Facts known before the first step.
+/// The provenance data that is recorded before the build's first step.
 pub(crate) struct Start {
     time: Timestamp,
     source: ConfigSource,
@@ -33,7 +33,7 @@ impl Start {
     }
 }
 
-/// The statement for the job's present platform.
+/// Returns the provenance attestation for the job's current platform.
 pub(crate) fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) -> Attestation {
     let get = |key: &str| fields.get(key).map_or("", String::as_str);
     let is_detailed = get("mode") == "max";
@@ -71,7 +71,7 @@ pub(crate) fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) ->
     }
 }
 
-/// The options of the build, under the names that BuildKit's frontend has for them.
+/// Returns the build's options, under the names that BuildKit's frontend uses for them.
 fn arguments(options: &BuildOptions, is_detailed: bool) -> BTreeMap<String, String> {
     let mut all =
         BTreeMap::from_iter(options.target.clone().map(|name| ("target".to_owned(), name)));
@@ -114,7 +114,7 @@ struct ExternalParameters {
     request: Request,
 }
 
-/// The Dockerfile's path, with the remote context that it is in.
+/// The Dockerfile's path, and the remote context that contains it.
 #[derive(Clone, Serialize)]
 struct ConfigSource {
     #[serde(flatten)]

@@ -261,8 +261,8 @@ fn kill_note(shortage: Shortage) -> String {
     let way_out = match shortage {
         Shortage::Limit | Shortage::Unknown => "raise `--memory`, or run fewer jobs at once",
         Shortage::Server => {
-            "builds get only what the running containers leave, so run fewer jobs at once, give \
-             the server swap or more memory, or build on another machine"
+            "builds get only the memory that running containers don't use; run fewer jobs at \
+             once, give the server swap or more memory, or build on another machine"
         }
     };
     let why = shortage.clause();

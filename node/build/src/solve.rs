@@ -87,7 +87,7 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
     Ok(stage)
 }
 
-/// Starts the stages that these instructions will wait for.
+/// Starts the stages that these instructions depend on.
 fn want_sources(job: &Job<'_>, user: usize, instructions: &[Instruction]) {
     for from in instructions.iter().flat_map(sources) {
         if let Ok(Some(stage)) = job.plan.source(&from, user)
@@ -143,7 +143,7 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
         announce(job, step).await?;
         let mut stage =
             Stage::on(job.image(&name, platform.or(job.options.platform.clone()), step).await?);
-        // BuildKit's empty image has a working directory.
+        // As in BuildKit, the empty image `scratch` has the working directory `/`.
         if name == "scratch" {
             stage.settings.set("WorkingDir", "/".into());
         }

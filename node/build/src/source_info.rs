@@ -31,7 +31,7 @@ struct Position {
 }
 
 impl Range {
-    /// The list of ranges for an instruction with this first and last line.
+    /// Returns the list of source ranges for an instruction that spans the lines `first` to `last`.
     pub(crate) fn of((first, last): (usize, usize)) -> [Self; 1] {
         [Self { start: Position { line: first }, end: Position { line: last } }]
     }

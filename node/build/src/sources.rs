@@ -26,8 +26,8 @@ pub(crate) struct CopySource {
     pub(crate) name: PathBuf,
     /// Whether to unpack the source if it is an archive.
     pub(crate) unpack: bool,
-    /// Whether the modification time is the same on every machine, as for a download, and so is
-    /// part of the digest.
+    /// Whether the source's modification time is part of its digest. That is the case if the time
+    /// is the same on every machine, as for a download.
     pub(crate) has_lasting_time: bool,
 }
 
@@ -36,7 +36,7 @@ impl CopySource {
         Self { root, path, name, unpack: false, has_lasting_time: false }
     }
 
-    /// The files that a path with wildcards matches. `..` ends at the root.
+    /// Returns the files that match a path with wildcards. `..` can't lead above the root.
     pub(crate) fn matching(
         root: &Arc<Root>,
         pattern: &str,

@@ -24,7 +24,7 @@ pub(crate) struct Stage {
     pub(crate) step: usize,
     /// The image at the root of this stage's chain of FROM instructions.
     pub(crate) base: Image,
-    /// The platform of the result, if that is not the base's.
+    /// The platform of the result, if it differs from the base image's platform.
     pub(crate) platform: Option<Platform>,
     /// An image with the stage's layers so far. Its configuration is not used.
     pub(crate) files: Image,

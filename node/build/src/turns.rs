@@ -71,7 +71,7 @@ pub(crate) async fn within<T>(
     cancel.cancel();
     build.await.map_err(|_| {
         invalid(format!(
-            "a build for a stack ends after {} hours: build again to continue from its cached \
+            "a build for a stack is limited to {} hours: build again to continue from its cached \
              steps, or build the image elsewhere and push it to a registry",
             limit.as_secs() / 3_600
         ))
@@ -88,7 +88,7 @@ mod tests {
         let cancel = CancellationToken::new();
         let endless = cancel.cancelled().map(|()| Err(crate::error::BuildError::Cancelled));
         let ended = within::<()>(Duration::ZERO, &cancel, endless.boxed()).await;
-        assert!(ended.unwrap_err().to_string().contains("ends after"));
+        assert!(ended.unwrap_err().to_string().contains("is limited to"));
     }
 
     #[test]

@@ -26,7 +26,8 @@ impl Workspace {
         }
     }
 
-    /// Must finish before the first build starts.
+    /// Removes the containers and files that interrupted builds have left behind. This must finish
+    /// before the first build starts.
     pub(crate) async fn recover(&self, engine: &EngineHandle) -> Result<()> {
         let notes = self.root.join("containers");
         for note in fs::read_dir(&notes).into_iter().flatten().flatten() {
@@ -72,7 +73,8 @@ impl Drop for Scratch {
         };
         shoal_spawn::spawn_blocking_on(&runtime, move || {
             if let Err(err) = remove_tree(&path) {
-                tracing::warn!(path = %path.display(), %err, "files of a build stay until the next start");
+                tracing::warn!(path = %path.display(), %err, "failed to remove a build's files; \
+                     they remain until the daemon restarts");
             }
         });
     }

@@ -39,8 +39,8 @@ use tokio::time::{Instant, sleep, timeout};
 const PERIOD: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const SYSLOG_TIMEOUT: Duration = Duration::from_secs(15);
-/// A receiver that was removed still gets records for this long, so that it learns who has removed
-/// it.
+/// A removed receiver still gets records for this long, so that it also gets the record that shows
+/// who removed it.
 const FAREWELL: Duration = Duration::from_secs(5);
 /// A receiver is reported to the cluster as failing once it has failed for this long.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
@@ -194,7 +194,7 @@ impl Audit {
                 continue;
             };
             if let Err(err) = manager.control().answer(node_id, report.into()).await {
-                tracing::debug!(%err, "failed to report on the audit log");
+                tracing::debug!(%err, "failed to report this node's audit log status");
             }
             sleep(backoff.next_pause()).await;
         }
@@ -228,7 +228,7 @@ enum DeliveryError {
     Read(#[from] RpcError),
     #[error(transparent)]
     Http(#[from] SendError),
-    #[error("it can't be reached: {0}")]
+    #[error("the syslog server can't be reached: {0}")]
     Syslog(io::Error),
 }
 
@@ -244,7 +244,8 @@ impl Sender {
     async fn run(self) {
         let cursor = cursor_path(&self.log, self.receiver.id);
         let path = cursor.clone();
-        // Without its cursor file, the receiver gets all records that the journals have.
+        // If the cursor file can't be read, delivery starts from the beginning, so the receiver
+        // gets all records in the journals.
         let bytes = shoal_spawn::blocking(move || shoal_atomic_file::state::read(&path)).await;
         let text = String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default();
         let mut delivery = Delivery { sent: Timestamp(text.parse().unwrap_or(0)), trouble: None };
@@ -330,6 +331,6 @@ async fn save_cursor(path: PathBuf, sent: Timestamp) {
     let write =
         move || shoal_atomic_file::state::write(&path, text.as_bytes(), 0o600, Durability::Cached);
     if let Err(err) = shoal_spawn::blocking(write).await {
-        tracing::debug!(%err, "failed to note how far audit records were sent");
+        tracing::debug!(%err, "failed to save the position of the last audit record sent");
     }
 }

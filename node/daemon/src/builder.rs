@@ -65,7 +65,7 @@ impl StackCaches for OwnCache {
             let unshared = PruneOptions { select: &|entry| !entry.shared, keep_bytes: None };
             match builder.prune(unshared).await {
                 Ok(removed) if removed.is_empty() => {}
-                Ok(_) => tracing::info!("removed the build cache to free the disk"),
+                Ok(_) => tracing::info!("removed the build cache to free disk space"),
                 Err(err) => tracing::warn!(err = chain(&err), "failed to remove the build cache"),
             }
         })

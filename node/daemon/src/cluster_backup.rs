@@ -50,16 +50,16 @@ pub(crate) struct ClusterBackups<'a> {
 /// A kind of test that verifies that the backups can be restored.
 #[derive(Debug, Clone, Copy)]
 enum Trial {
-    /// restic checks the repository.
+    /// A repository check by restic.
     Check,
-    /// The last backup is read as a restore would read it.
+    /// A restore test, which reads the last backup in the same way as a restore.
     RestoreTest,
 }
 
 /// Why the cluster's state was not backed up, or its backup not checked.
 #[derive(Debug, thiserror::Error)]
 enum BackupError {
-    #[error("the state holds no cluster")]
+    #[error("the manager's state contains no cluster")]
     NoCluster,
     #[error("the backups were turned off")]
     TurnedOff,
@@ -154,12 +154,14 @@ impl ClusterBackups<'_> {
                 () = outdated => continue,
             };
             if let Err(err) = manager.control().answer(node_id, request).await {
-                tracing::debug!(%err, ?trial, "failed to record a test of the cluster's backup");
+                tracing::debug!(%err, ?trial, "failed to record a restore test of the cluster's \
+                     backup");
             }
         }
     }
 
-    /// Reads the last backup that the cluster knows of, as `swarm restore --dry-run` does.
+    /// Runs a restore test: reads the cluster's last successful backup, as `swarm restore
+    /// --dry-run` does.
     async fn test_restore(
         &self,
         manager: &ManagerHandle,
@@ -243,7 +245,10 @@ impl ClusterBackups<'_> {
         let deadline = Instant::now() + GATHERING_MAX;
         for (name, is_present) in image_names(&state) {
             let late = |_| {
-                Err(RpcError::new(ErrorCode::Unavailable, "it has not reached the leader in time"))
+                Err(RpcError::new(
+                    ErrorCode::Unavailable,
+                    "the image was not transferred to the leader in time",
+                ))
             };
             match timeout_at(deadline, self.spread.gather(&name)).await.unwrap_or_else(late) {
                 Ok(Some((id, tags))) => images.entry(id).or_default().extend(tags),
@@ -286,8 +291,8 @@ impl ClusterBackups<'_> {
         // The membership is checked before the images are loaded, because loading moves tags, which
         // a refused command must not do.
         if self.lifecycle.state().require_member().is_ok() {
-            let text =
-                "this node is in a cluster: restore from a repository on a machine that is in none";
+            let text = "this node is in a cluster: restore from a repository on a machine that is \
+                 not in any cluster";
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
         // The images are loaded first, because the command can be retried until the state has been

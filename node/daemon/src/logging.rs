@@ -53,7 +53,8 @@ pub(crate) fn journal_prefix(level: Level) -> &'static str {
 
 struct Lines {
     json: bool,
-    /// The journal records the time and the priority of a line itself.
+    /// Whether the log goes to the systemd journal, which records the time and the priority of each
+    /// line itself.
     journal: bool,
 }
 

@@ -56,10 +56,11 @@ pub trait Machine: Send + Sync + 'static {
         tokio::sync::watch::channel(None).1
     }
 
-    /// Runs the containers of tasks.
+    /// Returns the runtime that runs the containers of tasks.
     fn runtime(&self) -> Arc<dyn TaskRuntime>;
 
-    /// Does the node's part in moving, copying and backing up volumes, until dropped.
+    /// Performs this node's share of moving, copying and backing up volumes, until the future is
+    /// dropped.
     fn keep_volumes(
         &self,
         _node_id: NodeId,
@@ -97,7 +98,7 @@ pub trait Machine: Send + Sync + 'static {
         Arc::new(RealDisk)
     }
 
-    /// Holds the agent's assignments.
+    /// Returns the storage for the agent's task assignments.
     fn agent_disk(&self, directory: &Path) -> Arc<dyn AgentDisk> {
         Arc::new(FileDisk::new(directory))
     }
@@ -107,7 +108,7 @@ pub trait Machine: Send + Sync + 'static {
         Arc::new(FileDisk::hasty(directory, name))
     }
 
-    /// Empties all of the agent's disks.
+    /// Deletes all of the agent's stored data in `directory`.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -159,7 +160,8 @@ pub struct PortOptions {
     /// needs that port.
     pub bulk_port: Option<u16>,
     pub key: NodeKey,
-    /// Empty until a joining node has its certificate.
+    /// The node's identity. For a joining node, it is empty until the node has received its
+    /// certificate.
     pub identity: IdentityHandle,
     /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of
     /// `trusted_managers`.
@@ -204,7 +206,7 @@ pub trait Ports: Send + Sync + 'static {
         None
     }
 
-    /// Makes the manager's calls.
+    /// Returns the connector for the manager's outgoing calls.
     fn control(&self) -> Arc<dyn Connector>;
 
     /// Returns the connector for all outgoing calls except the manager's, which use `control`.
@@ -232,7 +234,7 @@ pub trait Ports: Send + Sync + 'static {
         tokio::runtime::Handle::current()
     }
 
-    /// Where Raft runs, which is also where the control port is served.
+    /// Returns where Raft runs. The control port is served in the same place.
     fn placement(&self) -> Placement;
 
     /// Closes all connections. The addresses are released once the ports and their connectors are
@@ -243,10 +245,11 @@ pub trait Ports: Send + Sync + 'static {
 /// A node's part of the overlay networks, which span hosts.
 #[async_trait]
 pub trait Overlay: Send + Sync + 'static {
-    /// Applies the network state. `None` if this machine can't have an overlay.
+    /// Returns the sink that applies the network state, or `None` if this machine can't run an
+    /// overlay.
     fn sink(&self) -> Option<Arc<dyn NetworkSink>>;
 
-    /// Fills in the network part of a description.
+    /// Fills in the network fields of a node description.
     async fn describe(&self, description: &mut NodeDescription);
 
     /// Passes the description to the agent whenever its network part changes.

@@ -53,9 +53,9 @@ impl Daemon {
         ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
     }
 
-    /// Returns a copy of `this_node`, without `spread` while the node is not in a cluster. No
-    /// service needs any stored data then, regardless of what an earlier membership has left on the
-    /// disk.
+    /// Returns a copy of `this_node`. While the node is not in a cluster, the copy has no `spread`,
+    /// because no service needs any stored data then, regardless of what an earlier membership has
+    /// left on the disk.
     fn this_node_now(&self) -> ThisNode {
         let mut this_node = self.this_node.clone();
         if self.local().state == LocalState::Inactive {

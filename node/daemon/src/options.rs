@@ -53,7 +53,7 @@ impl Program {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     Unix(PathBuf),
-    /// `HOST:PORT`.
+    /// A TCP address, as `HOST:PORT`.
     Tcp(String),
     /// One descriptor from socket activation, or all of them if `None`.
     Inherited(Option<i32>),
@@ -112,7 +112,7 @@ pub(crate) struct DaemonOptions {
     pub(crate) tls_verify: Option<bool>,
     pub(crate) tls_files: TlsFiles,
     pub(crate) live_restore: bool,
-    /// A negative timeout means no limit.
+    /// The shutdown timeout in seconds. A negative value means no limit.
     pub(crate) shutdown_timeout_s: i64,
     pub(crate) listen: SocketAddr,
     pub(crate) bulk_port: Option<u16>,
@@ -121,7 +121,7 @@ pub(crate) struct DaemonOptions {
     pub(crate) wireguard_port: Option<u16>,
     pub(crate) generic_resources: GenericResources,
     pub(crate) hostname: Option<String>,
-    /// Each is `KEY[=VALUE]`.
+    /// The engine's labels, each as `KEY[=VALUE]`.
     pub(crate) labels: Vec<String>,
     pub(crate) metrics_addr: Option<SocketAddr>,
     pub(crate) experimental: bool,
@@ -220,12 +220,13 @@ impl DaemonOptions {
         Ok(())
     }
 
-    /// How long the stop of all containers may take, unless one has a longer grace period.
+    /// Returns the time limit for stopping all containers. A container with a longer grace period
+    /// may exceed it.
     pub(crate) fn shutdown_timeout(&self) -> Duration {
         self.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs)
     }
 
-    /// The TLS files, if client certificates are verified.
+    /// Returns the TLS files if client certificates are verified, and `None` otherwise.
     pub(crate) fn tls(&self) -> Option<&TlsFiles> {
         self.tls_verify.unwrap_or(self.tls).then_some(&self.tls_files)
     }
@@ -243,7 +244,7 @@ pub struct NodeOptions {
     /// The default advertised address for `init` and `join`.
     pub advertise: Option<IpAddr>,
     pub hostname: String,
-    /// Each is `KEY[=VALUE]`.
+    /// The engine's labels, each as `KEY[=VALUE]`.
     pub engine_labels: Vec<String>,
     pub generic_resources: GenericResources,
     /// The bulk port. `None` selects the port after the control port, if it is free.

@@ -1,4 +1,5 @@
-//! What the daemon would find if it started now, for `shoal doctor`. Nothing is changed.
+//! Reports the configuration and environment that the daemon would find if it started, for `shoal
+//! doctor`. This module changes nothing on the machine.
 
 use crate::config::{Config, Invocation};
 use crate::linux::{default_mesh_port, disk_shortage};

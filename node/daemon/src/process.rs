@@ -51,13 +51,13 @@ enum DaemonError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Levels(#[from] logging::InvalidLevels),
-    #[error("must run as root: it creates namespaces, mounts and network links")]
+    #[error("must run as root: the daemon creates namespaces, mounts and network links")]
     NotRoot,
     #[error(transparent)]
     Format(#[from] roots::FormatError),
     #[error("failed to start threads: {err}")]
     Threads { err: std::io::Error },
-    #[error("failed to take the pid file `{path}`: {err}")]
+    #[error("failed to acquire the pid file `{path}`: {err}")]
     PidFile { path: PathBuf, err: std::io::Error },
     #[error("failed to read the host name: {err}")]
     Hostname { err: nix::Error },
@@ -79,12 +79,12 @@ enum DaemonError {
     Reload(#[from] tracing_subscriber::reload::Error),
 }
 
-/// What stops together with the daemon.
+/// The scope of a shutdown: the daemon alone, its containers too, or the whole machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
-    /// Containers keep running.
+    /// Only the daemon stops. Containers keep running.
     Daemon,
-    /// There is no live-restore.
+    /// The containers stop with the daemon, because live restore is disabled.
     DaemonAndContainers,
     Machine,
 }
@@ -129,7 +129,7 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     // be forbidden, for example in a container.
     let scored = shoal_engine::oom_score::protect_daemon();
     if let Err(err) = scored.and_then(|()| crate::linux::resident::lock_code()) {
-        tracing::debug!(%err, "failed to protect the daemon from a lack of memory");
+        tracing::debug!(%err, "failed to protect the daemon from running out of memory");
     }
     let runtime = shoal_spawn::runtime::multi_thread()
         .worker_threads(WORKER_THREADS)
@@ -229,15 +229,16 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, DaemonError> {
 /// Starts the engine. If `closing` is set, the engine starts no containers.
 async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, DaemonError> {
     crate::reserve::Reserve::of(&options.engine.data_root).release_for_start();
-    // An unreadable record is reported when the node returns to its cluster.
+    // An unreadable node record is ignored here, because the error is reported when the node
+    // rejoins its cluster.
     let overlay_expected = matches!(NodeRecord::load(&options.engine.data_root), Ok(Some(_)));
     let engine = EngineOptions { overlay_expected, closing, ..options.engine.clone() };
     let started = EngineHandle::start(engine).await;
     started.map_err(DaemonError::Engine)
 }
 
-/// Implements `--stop-containers`. While a daemon runs, this fails on the engine's lock on the data
-/// root.
+/// Implements `--stop-containers`. This fails while a daemon runs, because that daemon's engine
+/// holds the lock on the data root.
 async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError> {
     let engine = start_engine(options, true).await?;
     service::notify_stopping_containers();
@@ -457,7 +458,8 @@ async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
         if container.mounts.iter().any(is_lost) {
             tracing::error!(
                 container = container.name,
-                "a container has the socket of an earlier daemon mounted, and can't reach this one: restart the container"
+                "a container has mounted the socket of a previous daemon process, and can't reach \
+                 the current daemon: restart the container"
             );
         }
     }
@@ -574,7 +576,7 @@ struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
-    /// SIGPWR announces a shutdown on machines without systemd.
+    /// The stream of SIGPWR signals, which announce a shutdown on machines without systemd.
     power: Signal,
     is_power_failing: bool,
 }

@@ -41,19 +41,22 @@ impl Reserve {
         let is_whole = |piece: &Path| {
             piece.join("0").metadata().is_ok_and(|it| it.blocks() * 512 >= PIECE_BYTES)
         };
-        // On a tiny disk, the reserve must not be the reason that space runs low.
+        // The reserve is limited to a sixteenth of the disk, so that it does not itself cause a
+        // shortage on a tiny disk.
         let bytes = statvfs(&self.0).map_or(0, |it| it.blocks().saturating_mul(it.fragment_size()));
         let wanted =
             self.pieces().take(usize::try_from(bytes / 16 / PIECE_BYTES).unwrap_or(usize::MAX));
         make_all(wanted.filter(|piece| !is_whole(piece)).take_while(|_| has_space()));
     }
 
-    /// Frees what the daemon and its tasks need to start, if the disk lacks it.
+    /// Releases as much of the reserve as the daemon and its tasks need to start, if the disk has
+    /// too little free.
     pub(crate) fn release_for_start(&self) {
         self.release(FOR_START);
     }
 
-    /// Frees what a manager needs while it starts, if the disk lacks it.
+    /// Temporarily releases as much of the reserve as a manager needs to start, if the disk has too
+    /// little free.
     pub(crate) fn lend_to_manager(self) -> Loan {
         Loan { pieces: self.release(FOR_MANAGER), reserve: self }
     }
@@ -75,7 +78,7 @@ impl Reserve {
             tracing::warn!(
                 pieces = removed.len(),
                 is_synced,
-                "the disk is full; using the reserve"
+                "the disk is full; using the reserved emergency space"
             );
         }
         removed

@@ -22,8 +22,8 @@ pub(crate) enum FormatError {
     #[error("failed to {action} `{path}`: {err}")]
     Mark { action: &'static str, path: std::path::PathBuf, err: std::io::Error },
     #[error(
-        "`{root}` was written by {writer} version of Shoal, whose formats this one can't read; \
-         nothing was changed: run that version again, or start with an empty `--data-root` \
+        "`{root}` was written by {writer} version of Shoal, whose formats this version can't \
+         read; nothing was changed. Run that version again, or start with an empty `--data-root` \
          (the files of volumes are in `{root}/volumes/NAME/_data`)"
     )]
     OtherVersion { root: std::path::PathBuf, writer: &'static str },
@@ -105,7 +105,7 @@ pub(crate) fn engine_id(data_root: &Path) -> String {
         format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..]);
     // A failed write is only logged, because the daemon must start on a full disk.
     if let Err(err) = state::write(&path, id.as_bytes(), 0o600, Durability::Synced) {
-        tracing::warn!(%err, path = %path.display(), "failed to keep the engine's id");
+        tracing::warn!(%err, path = %path.display(), "failed to save the engine's id");
     }
     id
 }
@@ -118,7 +118,8 @@ mod tests {
     fn a_root_that_has_lost_its_images_is_not_taken_for_dockers() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
-        // Shoal makes this too, for cAdvisor.
+        // The `image` directory makes the root look like Docker's, but Shoal also creates it, for
+        // cAdvisor.
         std::fs::create_dir(root.join("image")).unwrap();
         assert_eq!(apart_from_docker(root).unwrap(), root.join("shoal"));
         check_format(root).unwrap();

@@ -58,7 +58,8 @@ impl Drop for PidFile {
     }
 }
 
-/// The sockets of socket activation. Must be called once, before anything else is opened.
+/// Returns the sockets inherited through socket activation. It must be called only once, before any
+/// other file is opened.
 pub(crate) fn inherited_sockets() -> Vec<OwnedFd> {
     let number = |name| std::env::var(name).ok()?.parse::<u32>().ok();
     let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));

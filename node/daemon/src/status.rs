@@ -1,4 +1,5 @@
-//! The status that this daemon reports: its manager's, or else that of its own machine.
+//! The status that this daemon reports: the cluster's status if it runs a manager, and otherwise
+//! the status of its own machine.
 
 use crate::lifecycle::Lifecycle;
 use crate::linux::{DiskWatch, MemoryWatch};
@@ -127,7 +128,8 @@ impl Reporter {
         })
     }
 
-    /// The conditions of this machine and of its user's containers, and how many containers run.
+    /// Returns the conditions of this machine and of the containers that users have created on it,
+    /// and the number of running containers.
     pub(crate) async fn local(&self) -> Result<(Vec<Condition>, Count), RpcError> {
         let all = self.engine.list_shared(ListFilter { all: true, ..ListFilter::default() }).await;
         let all = all.map_err(|err| RpcError::new(ErrorCode::Unavailable, chain(&err)))?;
@@ -191,7 +193,8 @@ impl Reporter {
         let Some(lost) = self.lifecycle.lost_address() else { return condition };
         let reason = format!(
             "`{}` no longer has its address {lost}, and is cut off from its cluster. Unless it is \
-             a clone, name the present addresses of all nodes, on a manager",
+             a clone, run the suggested command on a manager with the current addresses of all \
+             nodes",
             self.hostname
         );
         let Condition { kind, subject, name, severity, since, .. } = condition;
@@ -211,7 +214,9 @@ impl Reporter {
             (LocalState::Error(why), _) => {
                 lasting("is not part of its cluster", why, "shoal doctor")
             }
-            (_, Some(why)) => lasting("does not run its manager", why, "shoal doctor"),
+            (_, Some(why)) => {
+                lasting("is a manager, but is not running as one", why, "shoal doctor")
+            }
             _ if is_connected => return None,
             (LocalState::Pending | LocalState::Active, None) => Absence {
                 grace: SEARCH_MAX,
@@ -226,7 +231,7 @@ struct Absence {
     what: &'static str,
     /// The error message, or an empty string if there is none.
     error: String,
-    /// The command that helps.
+    /// The command to suggest as a fix.
     command: &'static str,
     /// The grace period during which this absence is normal.
     grace: Duration,

@@ -11,7 +11,7 @@ use std::{fs, io};
 /// The control group of `packaging/shoal-containers.service`, which systemd delegates.
 pub(crate) const CONTAINERS_CGROUP: &str = "/system.slice/shoal-containers.service";
 
-/// Where that group is on a machine with cgroup v2.
+/// The directory of the containers' control group on a machine with cgroup v2.
 const CONTAINERS_DIR: &str = "/sys/fs/cgroup/system.slice/shoal-containers.service";
 
 /// How long systemd may take to report its state.
@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// positive stops every container. After a false negative, `shoal-containers.service` still stops
 /// them.
 pub(crate) async fn is_shutting_down() -> bool {
-    // This is the test of sd_booted(3).
+    // This is the same check for systemd that `sd_booted(3)` makes.
     if !Path::new("/run/systemd/system").is_dir() {
         return false;
     }

@@ -1,11 +1,11 @@
-//! Shared by all actors: arbiters, mailboxes, and the rule for panics.
+//! Infrastructure for all actors: arbiters (their threads), mailboxes, and panic handling.
 
 use actix::{Actor, Addr, Arbiter, ArbiterHandle, Context, System};
 use std::sync::mpsc;
 
-/// Messages that an actor's mailbox holds before senders wait.
+/// The number of messages that an actor's mailbox can hold before senders have to wait.
 pub(crate) const MAILBOX_CAPACITY: usize = 64;
-/// Threads that container actors share.
+/// The number of threads that the container actors share.
 const CONTAINER_ARBITERS: usize = 2;
 
 /// Declares a message and its response type.

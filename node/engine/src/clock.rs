@@ -4,7 +4,7 @@ use rand::Rng as _;
 use shoal_model::{ContainerId, Timestamp};
 use std::time::{Duration, SystemTime};
 
-/// Now, by the wall clock.
+/// Returns the current wall clock time.
 pub(crate) fn now() -> Timestamp {
     SystemTime::now().into()
 }

@@ -91,7 +91,8 @@ pub(crate) fn read_record<T: DeserializeOwned>(path: &Path) -> Result<Option<T>>
     found(path, state::parse(path, |bytes| decode(path, bytes)))
 }
 
-/// Reads a record of [`write_record_and_spare`]; `None` when there is neither a file nor a spare.
+/// Reads a record that [`write_record_and_spare`] wrote. Returns `None` if neither the file nor its
+/// spare copy exists.
 pub(crate) fn read_record_or_spare<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     check_size(path)?;
     found(path, state::parse_with_spare(path, |bytes| decode(path, bytes)))
@@ -138,14 +139,14 @@ pub(crate) fn is_of_other_version(path: &Path) -> bool {
     version.is_some_and(|found| found.version != RECORD_VERSION)
 }
 
-/// A warning for `info`, if this daemon has found damage.
+/// Returns a warning for `info` if this daemon has found any of its files damaged or missing.
 pub(crate) fn damage_warning() -> Option<String> {
     let paths: Vec<_> = state::damaged().iter().map(|it| format!("`{}`", it.display())).collect();
     (!paths.is_empty()).then(|| {
         format!(
-            "WARNING: files of the daemon were damaged or missing, so the disk may be failing: {}. \
-             Their content was not used, and the daemon's log says what replaced it. Check the \
-             disk and your backups. This warning ends when the daemon restarts",
+            "WARNING: files of the daemon were damaged or missing, so the disk may be failing: \
+             {}. Their content was not used; see the daemon's log for what replaced it. Check the \
+             disk and your backups. This warning is cleared when the daemon restarts",
             paths.join(", ")
         )
     })

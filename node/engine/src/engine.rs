@@ -160,7 +160,7 @@ impl Engine {
         self.arbiters.stop();
     }
 
-    /// Counts containers by state: in all, running, paused, stopped.
+    /// Returns the numbers of all, running, paused and stopped containers, in that order.
     pub(crate) async fn counts(&self) -> Result<[usize; 4]> {
         let entries = self.supervisor.send(crate::container::supervisor::All).await?;
         let mut counts = [entries.len(), 0, 0, 0];

@@ -32,13 +32,13 @@ pub enum EngineError {
     /// No object of that kind has that name.
     #[error("No such {object}: {name}")]
     NoSuch {
-        /// `container`, `image`, `exec instance`…
+        /// The kind of object, such as `container`, `image` or `exec instance`.
         object: &'static str,
         name: String,
     },
     #[error("Could not find the file {path} in container {container}")]
     NoFile { path: String, container: ContainerId },
-    /// A prefix of an id that several objects share.
+    /// The id prefix matches more than one object.
     #[error("multiple IDs found with provided prefix: {prefix}")]
     AmbiguousPrefix { prefix: String },
     /// The name belongs to another container.
@@ -87,14 +87,14 @@ pub enum EngineError {
     Unsupported {
         /// The field's name as the user knows it.
         field: String,
-        /// Why, and what to do.
+        /// Why the request is not supported, and what the user can do instead.
         reason: String,
     },
     /// The object is already in the wanted state.
     #[error("container {name} is already {state}")]
     NotModified {
         name: String,
-        /// `running`, `stopped`…
+        /// The state that the object is already in, such as `running` or `stopped`.
         state: &'static str,
     },
     /// The container's process could not be started.
@@ -104,13 +104,13 @@ pub enum EngineError {
         exit_code: i32,
         /// The kernel's error number, if a system call has failed.
         errno: Option<i32>,
-        /// The whole reason.
+        /// The complete text of the failure.
         reason: String,
     },
-    /// A file or directory of ours could not be read or written.
+    /// One of the engine's files or directories could not be read or written.
     #[error("failed to {action} `{path}`")]
     Disk {
-        /// `write`, `create`…
+        /// The operation that failed, such as `write` or `create`.
         action: &'static str,
         path: PathBuf,
         #[source]
@@ -119,7 +119,7 @@ pub enum EngineError {
     /// This version can't parse a record on disk.
     #[error("the record `{path}` can't be used: {reason}")]
     Record { path: PathBuf, reason: String },
-    /// The image store refused.
+    /// The image store returned an error.
     #[error("{message}")]
     Image {
         kind: ErrorKind,
@@ -137,7 +137,7 @@ pub enum EngineError {
         /// The text of the error with all of its causes.
         reason: String,
     },
-    /// A network that neither this engine nor the cluster has.
+    /// The network exists neither on this engine nor in the cluster.
     #[error("network {name} not found")]
     NoNetwork { name: String },
     /// The managers did not allocate addresses for the container.
@@ -165,16 +165,17 @@ pub enum EngineError {
     /// The cluster temporarily blocks containers from using a volume.
     #[error("volume `{name}` is not available: {reason}")]
     VolumeWithheld { name: String, reason: &'static str },
-    /// A container whose record is lost still runs on a volume.
+    /// A container whose record is lost is still running and may write to the volume.
     #[error(
-        "volume `{name}` is still written by a container whose record is lost; end that with `kill {pid}` on its \
-         machine (PostgreSQL needs `kill -INT {pid}`), or reboot the machine"
+        "volume `{name}` is still written by a container whose record is lost; stop that \
+         container with `kill {pid}` on its machine (PostgreSQL needs `kill -INT {pid}`), or \
+         reboot the machine"
     )]
     StrayWriter { name: String, pid: u32 },
     /// A volume plugin is missing or does not respond. It may be about to start.
     #[error("{message}")]
     PluginAbsent { kind: ErrorKind, message: String },
-    /// A listener was too slow for the bounded queue.
+    /// An event listener fell so far behind that its bounded queue overflowed.
     #[error(
         "{missed} events were lost because the listener was too slow; list again and resubscribe"
     )]
@@ -236,7 +237,7 @@ impl EngineError {
         }
     }
 
-    /// No such container.
+    /// Creates a "no such container" error.
     pub(crate) fn no_container(name: impl Into<String>) -> Self {
         Self::NoSuch { object: "container", name: name.into() }
     }
@@ -246,7 +247,7 @@ impl EngineError {
         Self::Invalid { field: field.into(), reason: reason.to_string() }
     }
 
-    /// A setting is wrong; `message` is the whole text.
+    /// Creates an error for an invalid setting. `message` is the complete error text.
     pub(crate) fn bad_setting(message: impl Into<String>) -> Self {
         Self::Setting { kind: ErrorKind::InvalidArgument, message: message.into() }
     }

@@ -17,13 +17,13 @@ use std::sync::Arc;
 /// State of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ContainerStatus {
-    /// Made, never started.
+    /// The container was created but never started.
     Created,
     Running,
     Paused,
     /// The container has exited, and is waiting to be restarted.
     Restarting,
-    /// Is being removed.
+    /// The container is being removed.
     Removing,
     Exited,
     /// The container's record could not be recovered or its removal failed; only a removal is
@@ -51,7 +51,7 @@ impl ContainerStatus {
         self.is_running() || matches!(self, Self::Restarting)
     }
 
-    /// Has a process.
+    /// Returns whether the container has a process.
     pub const fn is_running(self) -> bool {
         match self {
             Self::Running | Self::Paused => true,
@@ -69,7 +69,7 @@ impl std::fmt::Display for ContainerStatus {
 /// Health of a container with a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum HealthStatus {
-    /// In its start period, no result yet.
+    /// The container is in its start period, and has no result yet.
     Starting,
     /// The last probe succeeded.
     Healthy,
@@ -88,7 +88,7 @@ impl HealthStatus {
     }
 }
 
-/// One probe.
+/// The result of one health check probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthProbe {
     pub start: Timestamp,
@@ -104,7 +104,7 @@ pub struct HealthProbe {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     pub status: HealthStatus,
-    /// Failed probes in a row.
+    /// The number of consecutive failed probes.
     pub failing_streak: u64,
     /// The last probes, newest last, at most [`crate::HEALTH_PROBES_KEPT_MAX`].
     pub log: Vec<HealthProbe>,
@@ -137,7 +137,7 @@ pub struct ContainerState {
     pub started_at: Option<Timestamp>,
     /// End of the last run.
     pub finished_at: Option<Timestamp>,
-    /// Health, if it is checked.
+    /// The container's health, if it has a health check.
     pub health: Option<Health>,
 }
 
@@ -212,7 +212,7 @@ impl MountPoint {
         self.kind == MountPointKind::Volume && !self.image_id.is_empty()
     }
 
-    /// The driver of a volume, and nothing for another kind of mount.
+    /// Returns the volume's driver, or an empty string if the mount is not a volume.
     pub fn driver(&self) -> &str {
         let built_in = if self.kind == MountPointKind::Volume { "local" } else { "" };
         self.plugin.as_deref().unwrap_or(built_in)
@@ -228,12 +228,12 @@ pub struct Endpoint {
     pub network_id: String,
     /// The container's IPv4 address, or `None` in the networks `host` and `none`.
     pub address: Option<Ipv4Addr>,
-    /// Bits of the network's prefix.
+    /// The prefix length of the network's IPv4 subnet.
     pub prefix_len: u8,
     pub gateway: Option<Ipv4Addr>,
-    /// IPv6 address in the container, where the network has it.
+    /// The container's IPv6 address, if the network has IPv6.
     pub ipv6: Option<Ipv6Addr>,
-    /// Bits of the network's IPv6 prefix.
+    /// The prefix length of the network's IPv6 subnet.
     pub ipv6_prefix_len: u8,
     pub ipv6_gateway: Option<Ipv6Addr>,
     /// The MAC address, such as `02:42:…`. It is empty in the networks `host` and `none`.
@@ -243,14 +243,14 @@ pub struct Endpoint {
     /// All DNS names of the container in the network.
     pub dns_names: Vec<String>,
     pub driver: Driver,
-    /// Name inside, `eth0`.
+    /// The interface name inside the container, such as `eth0`.
     pub interface: String,
     /// The name of the host's end of the veth pair, in a bridge network.
     pub host_link: String,
     /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3
     /// modes.
     pub routes_on_link: bool,
-    /// What the container asked for in this network.
+    /// The settings that were requested for the container in this network.
     pub request: NetworkRequest,
 }
 
@@ -274,7 +274,7 @@ pub struct NetworkSettings {
     pub sandbox: Option<PathBuf>,
 }
 
-/// Everything about one container.
+/// All information about a container.
 #[derive(Debug, Clone)]
 pub struct ContainerInfo {
     pub id: ContainerId,
@@ -283,25 +283,25 @@ pub struct ContainerInfo {
     pub created: Timestamp,
     /// Digest of the image's config, `sha256:…`.
     pub image_id: String,
-    /// The user's settings, with the image's merged in.
+    /// The user's settings, merged with the image's defaults.
     pub config: Arc<ContainerConfig>,
     pub path: String,
     pub args: Vec<String>,
-    /// The changing part.
+    /// The container's runtime state.
     pub state: ContainerState,
-    /// Restarts by policy since the last start by a user.
+    /// The number of restarts by the restart policy since a user last started the container.
     pub restart_count: u32,
     pub mounts: Arc<Vec<MountPoint>>,
     pub network: NetworkSettings,
-    /// Network mode with the other container's id resolved.
+    /// The network mode. If it refers to another container, that container's id has been resolved.
     pub network_mode: NetworkMode,
     /// The log file; `None` with log driver `none`.
     pub log_path: Option<PathBuf>,
-    /// File behind /etc/hostname.
+    /// The host file that is mounted as /etc/hostname.
     pub hostname_path: PathBuf,
-    /// File behind /etc/hosts.
+    /// The host file that is mounted as /etc/hosts.
     pub hosts_path: PathBuf,
-    /// File behind /etc/resolv.conf.
+    /// The host file that is mounted as /etc/resolv.conf.
     pub resolv_conf_path: PathBuf,
     /// Exec instances that have not ended.
     pub exec_ids: Vec<ExecId>,
@@ -352,19 +352,19 @@ pub struct ExecInfo {
 /// A volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeInfo {
-    /// Unique on this node.
+    /// The volume's name, which is unique on this node.
     pub name: String,
     /// `local`, or the name of a plugin.
     pub driver: String,
     /// Where the data is. It is empty for a plugin's volume that this engine has never used.
     pub mountpoint: PathBuf,
     pub created: Timestamp,
-    /// Set by the user.
+    /// The labels that the user has set.
     pub labels: Labels,
     pub options: BTreeMap<String, String>,
     /// Whether the volume is anonymous: created for one container, without a user-given name.
     pub anonymous: bool,
-    /// Containers that mount it.
+    /// The containers that mount the volume.
     pub used_by: Vec<ContainerId>,
 }
 
@@ -381,7 +381,7 @@ impl VolumeInfo {
 pub struct ContainerStats {
     /// When the statistics were read.
     pub read: Timestamp,
-    /// Nanoseconds of CPU time in all.
+    /// The total CPU time in nanoseconds.
     pub cpu_total_ns: u64,
     /// Nanoseconds in user space.
     pub cpu_user_ns: u64,
@@ -391,7 +391,7 @@ pub struct ContainerStats {
     pub host_cpu_total_ns: u64,
     /// CPUs of the host.
     pub online_cpus: u32,
-    /// Nanoseconds on each CPU; only cgroup v1 has them.
+    /// The CPU time on each CPU in nanoseconds. Only cgroup v1 reports it.
     pub per_cpu_ns: Vec<u64>,
     /// Periods of the CPU quota that have passed.
     pub periods: u64,
@@ -409,9 +409,9 @@ pub struct ContainerStats {
     pub memory_inactive_file_bytes: u64,
     /// The memory limit in bytes, or the host's total memory if there is no limit.
     pub memory_limit_bytes: u64,
-    /// Processes and threads.
+    /// The number of processes and threads.
     pub pids: u64,
-    /// Limit; zero: none.
+    /// The limit on processes and threads, or zero if there is no limit.
     pub pids_limit: u64,
     pub block_devices: Vec<shoal_runtime::BlockIoStats>,
     /// Per interface: name and counters.
@@ -438,7 +438,7 @@ pub struct InterfaceStats {
 pub struct EngineInfo {
     /// The names of the volume plugins that have responded.
     pub volume_plugins: Vec<String>,
-    /// Containers in all.
+    /// The total number of containers.
     pub containers: usize,
     pub containers_running: usize,
     /// Containers that are paused.
@@ -448,16 +448,16 @@ pub struct EngineInfo {
     pub images: usize,
     pub event_listeners: usize,
     pub kernel_version: String,
-    /// `Debian GNU/Linux 12 (bookworm)`.
+    /// The operating system's name, such as `Debian GNU/Linux 12 (bookworm)`.
     pub operating_system: String,
-    /// `12`.
+    /// The operating system's version, such as `12`.
     pub os_version: String,
-    /// `x86_64`.
+    /// The CPU architecture, such as `x86_64`.
     pub architecture: String,
     /// CPUs that may be used.
     pub cpus: usize,
     pub memory_bytes: u64,
-    /// 1 or 2 (1 for hybrid).
+    /// The cgroup version, 1 or 2. A hybrid hierarchy counts as version 1.
     pub cgroup_version: u8,
     /// Always `cgroupfs`: no service manager is involved.
     pub cgroup_driver: &'static str,
@@ -468,7 +468,7 @@ pub struct EngineInfo {
     pub hostname: String,
     /// Where the engine's data is.
     pub data_root: PathBuf,
-    /// Packets are forwarded.
+    /// Whether IPv4 forwarding is enabled on the host.
     pub ipv4_forwarding: bool,
     /// Messages for the user about state that could not be recovered from disk.
     pub warnings: Vec<String>,

@@ -21,7 +21,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Policy {
     defaults: ContainerDefaults,
-    /// The value of the security option; empty for the built-in profile.
+    /// The default value of the security option `seccomp`. It is empty for the built-in profile.
     seccomp: String,
     pub(crate) id_map: Option<IdMap>,
     layer_size: Option<String>,
@@ -97,7 +97,8 @@ impl Policy {
         Ok(warnings)
     }
 
-    /// The configuration with the defaults that are looked up for each new process.
+    /// Returns the configuration with the daemon's current ulimit and security defaults added.
+    /// These defaults are looked up again for each new process.
     pub(crate) fn complete(&self, config: &Arc<ContainerConfig>) -> Arc<ContainerConfig> {
         let mut config = Arc::clone(config);
         let defaults = &self.defaults;

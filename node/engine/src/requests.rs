@@ -7,7 +7,7 @@ use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Answer to a creation.
+/// The result of creating a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
     /// The new container.
@@ -28,7 +28,7 @@ pub enum WaitCondition {
     Removed,
 }
 
-/// Answer to a wait.
+/// The result of waiting for a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitResult {
     /// Exit code of the last run.
@@ -59,7 +59,7 @@ pub struct ListFilter {
     pub filters: BTreeMap<String, Vec<String>>,
 }
 
-/// Which standard stream.
+/// A standard stream of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StdStream {
     /// Standard output, or all output if there is a terminal.
@@ -67,10 +67,10 @@ pub enum StdStream {
     Stderr,
 }
 
-/// Which part of a log is wanted.
+/// The options for reading a container's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Wait for more until the container ends.
+    /// Whether to keep streaming new lines until the container exits.
     pub follow: bool,
     pub stdout: bool,
     pub stderr: bool,
@@ -78,7 +78,7 @@ pub struct LogOptions {
     pub since: Option<Timestamp>,
     /// Leaves out lines from after this time.
     pub until: Option<Timestamp>,
-    /// Only the last N lines; `None`: all.
+    /// Returns only this many lines from the end of the log. `None` returns all lines.
     pub tail: Option<usize>,
 }
 
@@ -114,7 +114,7 @@ pub struct LogEntry {
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Bytes from a container.
+/// A chunk of a container's output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputChunk {
     /// The stream that the bytes were written to.
@@ -140,9 +140,9 @@ pub struct AttachOptions {
 pub struct ExecConfig {
     /// Program and arguments.
     pub cmd: Vec<String>,
-    /// `user[:group]`; empty: the container's.
+    /// The user, as `user[:group]`. If it is empty, the container's user is used.
     pub user: String,
-    /// Working directory; empty: the container's.
+    /// The working directory. If it is empty, the container's working directory is used.
     pub working_dir: String,
     /// Variables that are added to the container's environment.
     pub env: Vec<String>,
@@ -170,9 +170,9 @@ pub struct ContainerUpdate {
 /// The objects that a prune removed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pruned {
-    /// Names or ids.
+    /// The names or ids of the removed objects.
     pub removed: Vec<String>,
-    /// Bytes that are free again.
+    /// The number of bytes freed.
     pub reclaimed_bytes: u64,
 }
 
@@ -184,7 +184,7 @@ pub struct PathStat {
     pub size: u64,
     /// Mode bits as stat(2) gives them.
     pub mode: u32,
-    /// Last change of the content.
+    /// When the file's content was last modified.
     pub modified: Timestamp,
     /// Target of a symbolic link; empty for others.
     pub link_target: String,
@@ -195,8 +195,8 @@ pub struct PathStat {
 pub struct ArchivePutOptions {
     /// Refuse to replace a directory by a file and the reverse.
     pub no_overwrite_dir_non_dir: bool,
-    /// The container's user, if it has one, owns the files. Otherwise they keep the archive's
-    /// owners.
+    /// Whether the files become owned by the container's user, if it has one. Otherwise they keep
+    /// the owners from the archive.
     pub copy_uid_gid: bool,
 }
 
@@ -204,7 +204,7 @@ pub struct ArchivePutOptions {
 /// for it.
 pub type EventTap = Box<dyn Fn(&std::sync::Arc<shoal_model::monitoring::event::Event>) + Send>;
 
-/// Which events are wanted.
+/// Selects the events that a listener receives.
 #[derive(Debug, Clone, Default)]
 pub struct EventFilter {
     /// Replays the events since this time, as far as they are still buffered.
@@ -214,12 +214,12 @@ pub struct EventFilter {
     pub filters: BTreeMap<String, Vec<String>>,
 }
 
-/// A new volume.
+/// A request to create a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VolumeCreate {
     /// The volume's name. If it is empty, an anonymous volume is created.
     pub name: String,
-    /// `local` or empty.
+    /// The volume driver: `local`, the name of a plugin, or empty.
     pub driver: String,
     pub options: BTreeMap<String, String>,
     pub labels: shoal_model::Labels,

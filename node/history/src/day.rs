@@ -137,8 +137,8 @@ pub(crate) fn files(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
-/// Visits the frames of the files that may have samples between the two times, each with the
-/// subjects for [`Rows::resolve`]. What can't be read is left out.
+/// Visits the frames in the files that may have samples between the two times. Each frame comes
+/// with the subjects to pass to [`Rows::resolve`]. Unreadable data is skipped.
 pub(crate) fn read<S, F: DeserializeOwned>(
     dir: &Path,
     (from_s, to_s): (u64, u64),
@@ -151,7 +151,7 @@ pub(crate) fn read<S, F: DeserializeOwned>(
         let mut bytes = Vec::new();
         let read = |file: File| file.take(2 * FILE_BYTES_MAX).read_to_end(&mut bytes);
         if let Err(err) = File::open(&path).and_then(read) {
-            tracing::debug!(%err, path = %path.display(), "failed to read a file of the history");
+            tracing::debug!(%err, path = %path.display(), "failed to read a history file");
         }
         let mut known = Vec::new();
         let mut unread = &bytes[..];

@@ -16,7 +16,7 @@ const BATCH_LINES_MAX: usize = 256;
 /// Keeps any number of searches from taking more than one CPU from the node's containers.
 static SEARCHING: Semaphore = Semaphore::const_new(1);
 
-/// The lines of a log.
+/// A stream of log lines.
 pub type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
 
 /// A regular expression.
@@ -39,8 +39,8 @@ impl Grep {
         regex.map(|regex| Self(Arc::new(regex))).map_err(|err| invalid(&err.to_string()))
     }
 
-    /// The lines that match, and all errors. The search runs on a blocking thread, so that it
-    /// delays no heartbeat.
+    /// Keeps the lines that match, and passes all errors through. The search runs on a blocking
+    /// thread, so that it delays no heartbeat.
     pub fn filter(&self, lines: Lines) -> Lines {
         let grep = self.clone();
         let search = move |mut batch: Vec<Result<LogLine, RpcError>>| {

@@ -17,17 +17,18 @@ use std::path::{Path, PathBuf};
 
 /// The size limit of each file of a file series.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 512 << 10;
-/// Follows a record's own fields. Eight hexadecimal digits and [`LINE_END`] come after it.
+/// The start of the checksum field, which follows a record's own fields. Eight hexadecimal digits
+/// and [`LINE_END`] come after it.
 const CHECKSUM_FIELD: &str = r#","crc":""#;
 const LINE_END: &str = "\"}\n";
 
-/// The writing end.
+/// The writer of a file series.
 pub(crate) struct Lane {
     directory: PathBuf,
     segments_max: usize,
     /// The newest file and its size. `None` at first, and after a failure.
     open: Option<(File, u64)>,
-    /// Whether a full file is synced.
+    /// Whether each file is synced to disk once it is full.
     is_durable: bool,
     is_synced: bool,
 }
@@ -53,7 +54,7 @@ impl Lane {
         read(&newest, |serial, _| Some(serial)).ok()?.pop()
     }
 
-    /// `line` ends with its line feed.
+    /// Appends a record. `line` must include its trailing line feed.
     pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         let line = with_checksum(line);
         let needed = line.len() as u64;
@@ -154,7 +155,8 @@ pub(crate) fn with_checksum(line: &[u8]) -> Vec<u8> {
     [fields, end.as_bytes()].concat()
 }
 
-/// The line as it was before [`with_checksum`], or `None` if it does not match its checksum.
+/// Verifies and strips the checksum that [`with_checksum`] added to a line. Returns `None` if the
+/// line does not match its checksum.
 pub(crate) fn checked(line: &[u8]) -> Option<Vec<u8>> {
     let parts = line.strip_suffix(LINE_END.as_bytes()).and_then(|rest| {
         let (rest, digits) = rest.split_last_chunk::<8>()?;

@@ -1,5 +1,5 @@
-//! What a node remembers of the last day: events, the logs of removed tasks, the usage of
-//! resources, and the requests of its proxy.
+//! A node's history of the last day: events, the logs of removed tasks, resource usage, and the
+//! requests to its proxy.
 //!
 //! All of it is in files of bounded size below [`DIRECTORY`]. See docs/reference/history.md and
 //! docs/reference/usage.md.

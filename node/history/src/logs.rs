@@ -28,9 +28,10 @@ const KEPT_BYTES_MAX: u64 = 256 << 20;
 const KEPT_BYTES_SHORT_MAX: u64 = 16 << 20;
 /// A smaller log counts as this many bytes, which limits the number of logs.
 const LOG_BYTES_MIN: u64 = 64 << 10;
-/// A larger file is not kept.
+/// The size limit of one log file. A larger file is not retained.
 const FILE_BYTES_MAX: u64 = KEPT_BYTES_MAX / 2;
-/// The newest file of a log, and the one before it, plain or compressed.
+/// The file name suffixes of a log's newest file, and of the previous file in plain or compressed
+/// form.
 const SUFFIXES: [&str; 3] = ["", "1", "1.gz"];
 /// The least time between two prunes of the kept logs, so that a burst of container removals causes
 /// only one.
@@ -55,14 +56,14 @@ pub struct KeptLog {
     pub slot: u64,
     pub task_id: TaskId,
     pub container_id: ContainerId,
-    /// When the container was made.
+    /// When the container was created.
     pub created: Timestamp,
     pub removed: Timestamp,
     directory: PathBuf,
 }
 
 impl KeptLog {
-    /// The newest file.
+    /// Returns the path of the log's newest file.
     pub fn path(&self) -> PathBuf {
         self.directory.join("log")
     }
@@ -124,12 +125,12 @@ impl KeptLogs {
     fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
         let _turn = self.copying.lock();
         if self.is_short.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the disk is too full for a copy"));
+            return Err(io::Error::other("not enough free disk space to copy the log"));
         }
         fs::copy(from, to).map(drop)
     }
 
-    /// All logs, in the order in which their containers were made. Blocks.
+    /// Lists all logs, in the order in which their containers were created. This function blocks.
     ///
     /// # Errors
     /// The directory can't be read.
@@ -209,7 +210,8 @@ fn name(log: &RemovedLog<'_>) -> Option<String> {
     let task_id = log.config.owner.task()?;
     let labels = &log.config.labels;
     let service_id: ServiceId = labels.get("com.docker.swarm.service.id")?.parse().ok()?;
-    // A global service has the node's id in the place of the slot.
+    // The task name of a global service has the node's id instead of a slot number, which gives
+    // slot 0.
     let place = labels.get("com.docker.swarm.task.name")?.rsplit('.').nth(1)?;
     let slot = place.parse::<u64>().unwrap_or(0);
     let now = Timestamp::from(SystemTime::now());
@@ -221,7 +223,8 @@ mod tests {
     use super::*;
     use shoal_engine::{ContainerConfig, Owner};
 
-    /// Offers the log of a container of service number `service`, made at the time `created`.
+    /// Passes `logs` the log of a container that belongs to service number `service` and was
+    /// created at `created`.
     fn offer(logs: &KeptLogs, root: &Path, service: u128, created: i64, text: &str) {
         let labels = [
             ("com.docker.swarm.service.id", ServiceId::from_bits(service).to_string()),
@@ -256,7 +259,7 @@ mod tests {
         assert_eq!(now.plus(pause), kept[0].removed.plus(KEPT_AGE_MAX));
         logs.prune(KEPT_BYTES_MAX, now.plus(Duration::from_secs(167 * 3600)), Duration::MAX)
             .unwrap();
-        // The log stays if the week has passed only by a jump of the clock.
+        // The log is kept if it seems a week old only because the clock has jumped.
         logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX), Duration::ZERO).unwrap();
         assert_eq!(logs.list().unwrap(), kept);
         logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX), Duration::MAX).unwrap();

@@ -1,4 +1,4 @@
-//! Joins streams that are each ordered by time.
+//! Merges streams that are each ordered by time.
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt as _};

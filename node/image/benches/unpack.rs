@@ -5,8 +5,8 @@
 //! process's.
 //!
 //! `SHOAL_BENCH_DOCKER` (the socket of a dockerd) and `SHOAL_BENCH_PODMAN` (a command line up to
-//! and without `pull`) name rivals that pull the same image from the same registry. They must reach
-//! it by this network namespace's loopback.
+//! but excluding `pull`) name other engines to compare with, which pull the same image from the
+//! same registry. They must be able to reach the registry on this network namespace's loopback.
 
 #[path = "../tests/it/push.rs"]
 mod push;
@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 
 const RUNS: usize = 3;
 const LAYERS: u64 = 3;
-/// Half of each file is noise, half is text: about 39 MiB compressed of 78.
+/// The number of files in each layer. Half of each file is random bytes and half is text, so a 78
+/// MiB layer compresses to about 39 MiB.
 const FILES_PER_LAYER: u64 = 1_200;
 const FILE_BYTES: usize = 65_536;
 
@@ -72,7 +73,7 @@ async fn run() {
     registry.wait().expect("the registry ends");
 }
 
-/// The same pull by a rival, which forgets the image after each run.
+/// Times the same pull with another engine, and removes the image from that engine after each run.
 fn pull_beside(name: &str, command: &str, options: &[&str], host: &str) {
     let image = format!("{host}/bench:1");
     let run = |arguments: &[&str]| {
@@ -114,7 +115,7 @@ fn report(what: &str, mut times: Vec<Duration>) {
     println!("{what}: median {:.2?} of {times:.2?}", times[RUNS / 2]);
 }
 
-/// Makes the kernel forget earlier peaks of the resident set.
+/// Resets the kernel's record of the peak resident set size.
 fn reset_peak() {
     std::fs::write("/proc/self/clear_refs", "5").expect("the peak can be reset");
 }

@@ -55,7 +55,9 @@ pub enum LoadError {
     #[error("the archive is missing `{path}`, which its manifest refers to")]
     Missing { path: String },
     /// A file in the archive does not match the digest in its name.
-    #[error("`{path}` in the archive has the digest {found}")]
+    #[error(
+        "`{path}` in the archive does not match its digest: its content has the digest {found}"
+    )]
     WrongDigest {
         path: String,
         /// The digest of the actual content.
@@ -63,7 +65,7 @@ pub enum LoadError {
     },
     #[error("the archive has more than {ARCHIVE_FILES_MAX} files")]
     TooManyFiles,
-    /// A document is not readable.
+    /// A JSON document in the archive is malformed.
     #[error("`{path}` in the archive is malformed")]
     Json {
         path: String,
@@ -71,10 +73,10 @@ pub enum LoadError {
         #[source]
         err: serde_json::Error,
     },
-    /// An image can't be used.
+    /// An image in the archive can't be used.
     #[error("an image in the archive can't be used")]
     Manifest(#[from] ManifestError),
-    /// A name is invalid.
+    /// An image name in the archive is malformed.
     #[error("the archive has the malformed image name `{name}`")]
     Name {
         name: String,
@@ -93,7 +95,7 @@ pub enum LoadError {
     /// The image was removed concurrently.
     #[error(transparent)]
     Gone(#[from] ResolveError),
-    /// The working thread died.
+    /// The worker thread panicked or was cancelled.
     #[error("the worker thread failed")]
     Thread(#[from] tokio::task::JoinError),
 }
@@ -599,8 +601,8 @@ fn expect_digest(path: &str, expected: &Digest, found: Digest) -> Result<(), Loa
     Err(LoadError::WrongDigest { path: path.to_owned(), found })
 }
 
-/// The names of an image in an OCI layout. A bare tag, which the specification allows too, names no
-/// repository.
+/// Returns the names of an image in an OCI layout. The specification also allows a bare tag, but
+/// that names no repository.
 fn layout_names(entry: &Descriptor) -> Vec<Reference> {
     let names = NAME_ANNOTATIONS.iter().filter_map(|key| entry.annotations.get(*key));
     let full = names.filter(|name| name.contains(['/', ':']));

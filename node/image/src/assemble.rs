@@ -62,9 +62,11 @@ pub enum AnnotationError {
         "`{attribute}` is not supported: annotate index, manifest[PLATFORM] or manifest-descriptor[PLATFORM]"
     )]
     Unsupported { attribute: String },
-    #[error("annotations need OCI's media types: leave out `oci-mediatypes=false`")]
+    #[error("annotations need OCI media types: omit `oci-mediatypes=false`")]
     DockerTypes,
-    #[error("an annotation is for {other}: add that to --platform")]
+    #[error(
+        "an annotation is for platform {other}, which is not being built: add it to --platform"
+    )]
     OtherPlatform { other: Platform },
 }
 

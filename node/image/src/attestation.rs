@@ -26,7 +26,7 @@ pub struct Attestation {
     pub names: Vec<String>,
     /// The URL of the predicate's type.
     pub kind: &'static str,
-    /// JSON.
+    /// The predicate, as JSON.
     pub predicate: String,
 }
 

@@ -18,7 +18,7 @@ const GZIP_LEVEL: u32 = 2;
 /// higher levels.
 const ZSTD_LEVEL: i32 = 3;
 const THREADS_MAX: usize = 8;
-/// Deflate, without a name or a time.
+/// A gzip header for the deflate method, without a file name or a timestamp.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 const DEFLATE_LAST_BLOCK: [u8; 2] = [3, 0];
 

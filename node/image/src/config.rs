@@ -10,7 +10,7 @@ pub struct NewConfig {
     /// An object with the fields that name the platform.
     #[serde(flatten)]
     pub machine: Value,
-    /// RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub created: Option<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub author: String,
@@ -24,7 +24,7 @@ pub struct NewConfig {
 /// A new line of an image's history.
 #[derive(Debug, Default, Serialize)]
 pub struct HistoryLine {
-    /// RFC 3339.
+    /// The creation time, in RFC 3339 format.
     pub created: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,

@@ -18,7 +18,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 /// An error from reading or writing the store's files.
 #[derive(Debug, thiserror::Error)]
 pub enum ContentError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("failed to {action} `{}`", path.display())]
     Io {
         action: &'static str,
@@ -32,13 +32,14 @@ pub enum ContentError {
         path: PathBuf,
     },
     /// A blob does not match the digest in its name.
-    #[error("blob `{}` is damaged (its content is {found}): pull or load the image again", path.display())]
+    #[error("blob `{}` is damaged (its content has the digest {found}): pull or load the image \
+         again", path.display())]
     Damaged {
         path: PathBuf,
         /// The digest of the actual content.
         found: Digest,
     },
-    /// A blob is not there.
+    /// A blob is missing from the store.
     #[error("blob `{}` is missing: pull or load the image again", path.display())]
     Missing {
         /// The path at which the missing content should be.
@@ -74,7 +75,7 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// Makes the directories and empties `tmp/`.
+    /// Creates the store's directories, and empties `tmp/`.
     pub(crate) fn open(root: &Path) -> Result<Arc<Self>, ContentError> {
         for dir in ["blobs/sha256", "blobs/sha512", "snapshots", "l", "empty"] {
             make_dir(&root.join(dir))?;
@@ -116,7 +117,7 @@ impl Content {
         self.root.join("tmp").join(number.to_string())
     }
 
-    /// Everything written to this file system so far is on the disk when this returns.
+    /// Syncs the store's file system. Everything written to it so far is on disk when this returns.
     pub(crate) fn sync(&self) -> Result<(), ContentError> {
         nix::unistd::syncfs(&self.root_dir)
             .map_err(|err| ContentError::io("sync", &self.root, err.into()))
@@ -249,7 +250,7 @@ pub(crate) struct StagedBlob {
     pub(crate) digest: Digest,
     pub(crate) bytes: u64,
     content: Arc<Content>,
-    /// `None` once closed.
+    /// The open file, or `None` once it has been closed.
     file: Option<File>,
     tmp: TmpPath,
 }
@@ -296,7 +297,7 @@ impl Drop for TmpPath {
     }
 }
 
-/// Removes a file or a directory tree without following links; absence is fine.
+/// Removes a file or a directory tree without following links. A missing path is not an error.
 pub(crate) fn remove_tree(path: &Path) -> Result<(), ContentError> {
     shoal_tree::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
 }

@@ -1,4 +1,4 @@
-//! Makes an image from existing layers, at most one new layer, and a configuration.
+//! Creates an image from existing layers, at most one new layer, and a configuration.
 
 use crate::config::{HistoryLine, NewConfig, sorted_json};
 use crate::content::ContentError;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
-/// Why an image was not made.
+/// Why an image could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
     /// An instruction given with `--change` is invalid.
@@ -49,7 +49,7 @@ pub enum CreateError {
 /// The parts of a new image.
 #[derive(Debug)]
 pub struct NewImage {
-    /// A JSON object. Its `rootfs` is filled in.
+    /// The image configuration, as a JSON object. The store fills in its `rootfs` field.
     pub config: Value,
     /// The base layers, from images on which the caller holds leases. A layer whose lower layers
     /// have changed is unpacked when it is first needed.
@@ -80,7 +80,7 @@ pub struct Import {
     pub changes: Vec<String>,
     /// The comment for the image's history.
     pub message: String,
-    /// `None`: this machine's.
+    /// The image's platform. `None` means this machine's platform.
     pub platform: Option<Platform>,
 }
 
@@ -175,8 +175,8 @@ impl Role {
             Self::Step if is_new => index.notes_mut(id).standing = KeepReason::Step,
             Self::Step => {}
             Self::Listed { names, parent } => {
-                // Only an image that already existed can be a parent, so the parents never form a
-                // circle.
+                // Only an image that already existed can be a parent, so the parent links never
+                // form a cycle.
                 if is_new {
                     index.notes_mut(id).parent =
                         parent.filter(|parent| *index.standing(parent) == KeepReason::Listed);
@@ -188,7 +188,7 @@ impl Role {
     }
 }
 
-/// Returns `None` if the layer is empty and was left out.
+/// Adds a new top layer. Returns `None` if the layer is empty and was left out.
 fn add_layer(
     inner: &Arc<Inner>,
     source: LayerInput,

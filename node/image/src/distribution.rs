@@ -17,7 +17,7 @@ pub struct Distribution {
     pub media_type: String,
     /// The digest that the name is pinned to.
     pub digest: Digest,
-    /// In bytes.
+    /// The size of the manifest or index in bytes.
     pub size: u64,
     /// The platforms that the image supports.
     pub platforms: Vec<Platform>,
@@ -64,7 +64,7 @@ impl ImageStore {
         self.distribution_within(Reach::Anywhere, reference, auth).await
     }
 
-    /// Like [`Self::distribution`], within `reach`.
+    /// Like [`Self::distribution`], but connects only to the addresses that `reach` allows.
     ///
     /// # Errors
     /// Also fails if `reach` does not allow the registry's address.

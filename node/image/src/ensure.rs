@@ -83,7 +83,7 @@ impl ImageStore {
                 let info = self.ensure_layer(layer, below, below_ready, blobs, progress).await;
                 let info = info.map_err(|err| (layer.blob.clone(), err))?;
                 if ready.send(()).is_err() {
-                    tracing::trace!("nothing lies above the top layer");
+                    tracing::trace!("no other layer is waiting for this layer");
                 }
                 Ok(info)
             });
@@ -241,7 +241,8 @@ impl ImageStore {
         }
         let staged = staging.await.map_err(LayerError::Thread)?;
         match (fetched, staged) {
-            // The unpacker stopped first: its error is the cause.
+            // The download stopped because the unpacker had failed, so the unpacker's error is
+            // reported.
             (Err(RegistryError::Stopped), Err(err)) => Err(err.into()),
             (Err(err), _) => Err(err.into()),
             (Ok(()), staged) => Ok(staged?),

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-/// Reads `source` on the runtime and hands its bytes on through a bounded channel; stops when the
-/// receiver is dropped.
+/// Reads `source` on the runtime, and forwards its bytes through a bounded channel. Reading stops
+/// when the receiver is dropped.
 pub(crate) fn feed(
     mut source: impl AsyncRead + Send + Unpin + 'static,
 ) -> mpsc::Receiver<Result<Bytes, io::Error>> {
@@ -76,7 +76,8 @@ pub struct ChunkReader {
 }
 
 impl ChunkReader {
-    /// Must be called on the runtime that drives `source`.
+    /// Creates a blocking reader for `source`. This must be called on the runtime that drives
+    /// `source`.
     pub fn feed(source: impl AsyncRead + Send + Unpin + 'static) -> Self {
         Self::of(feed(source))
     }

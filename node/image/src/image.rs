@@ -61,7 +61,7 @@ impl Image {
         keys.filter_map(|key| Some((key, self.json.get(key)?.clone()))).collect()
     }
 
-    /// The stack that the image says it was built for. A false value only has the effect of giving
+    /// Returns the stack that the image claims to have been built for. A forged claim only assigns
     /// the image to another stack.
     pub fn stack(&self) -> Option<&str> {
         self.json.get(STACK_FIELD)?.as_str()
@@ -131,7 +131,8 @@ pub struct DockerConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Healthcheck {
-    /// `["CMD", …]`, `["CMD-SHELL", command]`, `["NONE"]`, or empty: inherit.
+    /// The test: `["CMD", …]`, `["CMD-SHELL", command]` or `["NONE"]`. If it is empty, the test is
+    /// inherited.
     pub test: Vec<String>,
     /// Time between two checks.
     pub interval: i64,
@@ -141,7 +142,7 @@ pub struct Healthcheck {
     pub start_period: i64,
     /// Time between two checks while starting.
     pub start_interval: i64,
-    /// Failures in a row that mean unhealthy.
+    /// The number of consecutive failures after which the container is unhealthy.
     pub retries: i64,
 }
 
@@ -156,9 +157,9 @@ pub struct LoadedImage {
 /// One action of an image removal, as `docker rmi` prints it. Actions are reported in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
-    /// A name was taken away.
+    /// A name was removed from the image.
     Untagged(String),
-    /// An image or a layer is gone.
+    /// An image or a layer was deleted.
     Deleted(Digest),
 }
 

@@ -92,7 +92,8 @@ pub(crate) struct Origin {
     /// The manifest that this origin belongs to. The other fields no longer apply once the image
     /// has a different manifest.
     pub(crate) manifest: Digest,
-    /// The index that lists the manifest, or else the manifest.
+    /// The digest of the index that lists the manifest, or of the manifest itself if there is no
+    /// index.
     pub(crate) top: Digest,
     /// The manifests and blobs of other platforms.
     pub(crate) kept: Vec<Digest>,
@@ -163,7 +164,8 @@ impl Index {
         shared.chain(pulled.map(|origin| &origin.top))
     }
 
-    /// The listed image with this manifest or index, whatever its names are.
+    /// Finds the listed image that has a manifest or index with this digest, regardless of the
+    /// image's names.
     pub(crate) fn pinned(&self, digest: &Digest) -> Option<&Digest> {
         let mut listed =
             self.images.iter().filter(|(id, _)| *self.standing(id) == KeepReason::Listed);
@@ -202,7 +204,7 @@ impl Index {
     /// read.
     pub(crate) fn before(content: &Content) -> Self {
         Self::read_file(content.root().join(BEFORE_FILE)).unwrap_or_else(|err| {
-            tracing::warn!(%err, "the older list of images can't be read either");
+            tracing::warn!(%err, "the previous list of images can't be read either");
             Self::default()
         })
     }
@@ -230,7 +232,7 @@ impl Index {
             return Err(IndexError::Version { path, found: first.version });
         }
         if sha256(body) != first.digest {
-            return Err(damaged("its content does not have the recorded digest".to_owned()));
+            return Err(damaged("its content does not match the recorded digest".to_owned()));
         }
         serde_json::from_slice(body).map_err(|err| damaged(err.to_string()))
     }

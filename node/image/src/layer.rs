@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 /// Maximum number of downloaded chunks that are queued for the unpacking thread.
 pub(crate) const DOWNLOAD_CHUNKS_MAX: usize = 32;
 
-/// Why a layer could not be made.
+/// Why a layer could not be stored or unpacked.
 #[derive(Debug, thiserror::Error)]
 pub enum LayerError {
     /// Reading or writing the store's files failed.
@@ -48,22 +48,22 @@ pub enum LayerError {
         /// Computed from the received data.
         found: Digest,
     },
-    /// More bytes than the manifest says.
+    /// The blob is larger than the size in the manifest.
     #[error("layer has more than the {expected} bytes that its manifest specifies")]
     TooLong {
         /// The size that the manifest names.
         expected: u64,
     },
-    /// A compression that container layers do not use.
+    /// The data is compressed in a format that is not used for container layers.
     #[error("layer is compressed with {name}, which is not supported (gzip and zstd are)")]
     Compression { name: &'static str },
-    /// The source of the bytes failed.
+    /// Reading the layer's bytes failed.
     #[error("failed to read the layer")]
     Read(#[source] io::Error),
-    /// The caller gave up.
+    /// The caller cancelled the operation.
     #[error("cancelled")]
     Cancelled,
-    /// The working thread died.
+    /// The worker thread panicked or was cancelled.
     #[error("the unpacking thread failed")]
     Thread(#[source] tokio::task::JoinError),
 }
@@ -170,7 +170,8 @@ fn set_root_mode(tree: &std::path::Path) -> Result<(), ContentError> {
 }
 
 struct Decoded {
-    /// `None` if it is the digest of the blob, as for a tar that is not compressed.
+    /// The digest of the tar. It is `None` if that equals the blob's digest, as it does for an
+    /// uncompressed tar.
     diff_id: Option<Digest>,
     compression: Compression,
     info: SnapshotInfo,
@@ -406,7 +407,7 @@ impl<R: Read> Read for Counted<R> {
 pub(crate) struct SnapshotInfo {
     /// Bytes of file content.
     pub(crate) bytes: u64,
-    /// Entries of the archive.
+    /// The number of entries in the layer's tar archive.
     pub(crate) entries: u64,
     /// Whether the layer hides everything below it.
     pub(crate) opaque_root: bool,

@@ -14,7 +14,7 @@ pub const PROGRESS_EVENTS_MAX: usize = 1024;
 /// Minimum interval between two byte count reports for one layer.
 const PROGRESS_PERIOD_MS: u64 = 100;
 
-/// One piece of news.
+/// One progress event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
     /// A message about the whole operation, such as `Pulling from library/busybox`, with the tag as
@@ -24,7 +24,7 @@ pub enum Progress {
         id: String,
         message: String,
     },
-    /// About one layer.
+    /// A progress update for one layer.
     Layer {
         /// The first twelve digits of the layer's digest.
         id: String,
@@ -35,7 +35,7 @@ pub enum Progress {
 /// The progress of one layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LayerState {
-    /// Known, nothing done yet.
+    /// The layer is part of the operation, but work on it has not started.
     Pending,
     /// The layer is waiting for a free slot, or for another pull that is already fetching it.
     Waiting,
@@ -51,7 +51,7 @@ pub enum LayerState {
         /// Which retry this is, from 1.
         attempt: u32,
     },
-    /// All bytes are here and have the right digest.
+    /// The download is complete and has the right digest.
     DownloadComplete,
     /// The layer is being unpacked as a separate step, and not during its download.
     Extracting {
@@ -60,7 +60,7 @@ pub enum LayerState {
         /// Compressed bytes of the layer.
         total: u64,
     },
-    /// Unpacked and visible.
+    /// The layer is unpacked and visible in the store.
     Complete,
     /// The layer was already present.
     AlreadyExists,
@@ -81,7 +81,7 @@ pub enum LayerState {
 }
 
 impl LayerState {
-    /// The status text that Docker shows for it.
+    /// Returns the status text that Docker shows for this state.
     pub fn status(&self) -> Cow<'static, str> {
         Cow::Borrowed(match self {
             Self::Pending => "Pulling fs layer",
@@ -100,7 +100,7 @@ impl LayerState {
         })
     }
 
-    /// Current and total bytes, where the state counts them.
+    /// Returns the current and total bytes, if this state has byte counts.
     pub fn counts(&self) -> Option<(u64, u64)> {
         match self {
             Self::Downloading { current, total }
@@ -120,7 +120,8 @@ impl LayerState {
     }
 }
 
-/// Where progress goes. Cheap to clone; never blocks the work it reports on.
+/// The destination of progress events. It is cheap to clone, and never blocks the work that it
+/// reports on.
 #[derive(Clone, Default)]
 pub struct ProgressSink(Option<Arc<dyn Fn(Progress) + Send + Sync>>);
 

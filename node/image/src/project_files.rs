@@ -30,7 +30,8 @@ impl ImageStore {
                 bytes = bytes.saturating_add(entry.size);
                 if entries > ENTRIES_MAX || bytes > BYTES_MAX {
                     return Err(io::Error::other(format!(
-                        "a path has at most {ENTRIES_MAX} files and {BYTES_MAX} bytes"
+                        "an uploaded path may contain at most {ENTRIES_MAX} files and {BYTES_MAX} \
+                         bytes"
                     )));
                 }
                 sink(plain(entry)?, data)

@@ -42,7 +42,7 @@ pub enum PullError {
     /// The image was removed concurrently.
     #[error(transparent)]
     Gone(#[from] ResolveError),
-    /// The working thread died.
+    /// The worker thread panicked or was cancelled.
     #[error("the worker thread failed")]
     Thread(#[from] tokio::task::JoinError),
 }

@@ -24,7 +24,7 @@ use std::fs::File;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Blobs that one push works on at the same time.
+/// The maximum number of blobs that one push uploads concurrently.
 const UPLOADS_AT_ONCE_MAX: usize = 5;
 /// Maximum number of repositories from which a cross-repository mount is tried before a blob is
 /// uploaded.
@@ -45,8 +45,8 @@ pub struct Pushed {
     pub digest: Digest,
     /// The media type, digest and size of what was pushed, as an OCI descriptor.
     pub descriptor: Value,
-    /// The descriptor of the image's index, if that was left out because some of its platforms are
-    /// not here.
+    /// The descriptor of the image's index, if the index was not pushed because some of its
+    /// platforms are missing on this node.
     pub instead_of: Option<Value>,
 }
 
@@ -111,7 +111,8 @@ impl ImageStore {
         })
     }
 
-    /// Gives a listed image a name with the digest that it has in a registry.
+    /// Adds the name `repository@digest` to a listed image, with the digest that the image has in a
+    /// registry.
     async fn remember(&self, id: &Digest, name: Reference) -> Result<(), PushError> {
         let inner = Arc::clone(&self.inner);
         let id = id.clone();

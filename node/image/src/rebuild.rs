@@ -71,7 +71,8 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
         reason,
         images = index.images.len(),
         names = named,
-        "the list of images was damaged: it was renamed, and rebuilt from the stored content"
+        "the list of images was damaged: it was renamed, and a new one was built from the stored \
+         content"
     );
     Ok(index)
 }
@@ -105,7 +106,7 @@ fn documents(content: &Content) -> Result<Vec<Digest>, ContentError> {
             let bytes = entry.metadata().map_err(failed)?.len();
             let name = entry.file_name();
             let digest = format!("{}:{}", algorithm.name(), name.to_string_lossy());
-            // A file whose name is not a digest is not ours.
+            // A file whose name is not a digest is skipped, because the store did not create it.
             if bytes <= DOCUMENT_BYTES_MAX
                 && let Ok(digest) = digest.parse()
             {

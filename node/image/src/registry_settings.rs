@@ -18,7 +18,7 @@ pub struct RegistrySettings {
     pub insecure_hosts: Vec<String>,
     /// Registries with an address in one of these subnets count as insecure too.
     pub insecure_subnets: Vec<IpNet>,
-    /// Tried in this order before `docker.io`.
+    /// The registry mirrors, which are tried in this order before `docker.io`.
     pub mirrors: Vec<Mirror>,
     pub proxies: Proxies,
     /// Maximum number of retries for an interrupted transfer. Defaults to [`crate::RETRIES_MAX`].

@@ -27,7 +27,7 @@ type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 /// The manifest and the configuration of an image. The layers that it fetches are kept at least
 /// until this value is dropped.
 pub struct RemoteImage {
-    /// The digest of the index or manifest that its name points to.
+    /// The digest of the index or manifest that the image's name points to.
     pub digest: Digest,
     pub json: Arc<Value>,
     pub layers: Vec<Layer>,
@@ -67,8 +67,8 @@ impl ImageStore {
         })
     }
 
-    /// Like [`Self::remote_image`], for the manifest or index `top` among the blobs that `layout`
-    /// sends.
+    /// Like [`Self::remote_image`], but for an OCI layout. `top` is the digest of the image's
+    /// manifest or index, and the callback `layout` supplies each blob.
     pub fn layout_image<'a>(
         &'a self,
         top: Digest,
@@ -160,8 +160,8 @@ impl ImageStore {
 }
 
 impl RemoteImage {
-    /// Fetches and verifies one of its layers, and unpacks it on `below`, for which the caller
-    /// holds a lease.
+    /// Fetches and verifies one of the image's layers, and unpacks it on top of the layers `below`.
+    /// The caller must hold a lease on those layers.
     pub fn fetch<'a>(
         &'a self,
         layer: &'a Layer,
@@ -181,7 +181,7 @@ impl RemoteImage {
         })
     }
 
-    /// Fetches, verifies and unpacks all of its layers.
+    /// Fetches, verifies and unpacks all of the image's layers.
     pub fn fetch_all(
         &self,
         progress: ProgressSink,
@@ -189,7 +189,7 @@ impl RemoteImage {
         Box::pin(self.ensure(self.layers.clone(), 0, progress))
     }
 
-    /// The first `present` layers are already on this node.
+    /// Ensures that all of `layers` are on this node. The first `present` of them already are.
     async fn ensure(
         &self,
         mut layers: Vec<Layer>,

@@ -28,10 +28,10 @@ pub struct Removal {
 pub enum RemoveError {
     #[error(transparent)]
     Resolve(#[from] ResolveError),
-    /// The name is the last one of an image that is in use.
+    /// The name can't be removed, because it is the last name of an image that is in use.
     #[error("conflict: unable to remove repository reference \"{name}\" (must force) - {user} is using its referenced image {}", id.short())]
     LastName { name: String, user: String, id: Digest },
-    /// The image itself is needed.
+    /// The image can't be deleted, because something still needs it.
     #[error("conflict: unable to delete {} ({} be forced) - image {reason}", id.short(), if *can_force { "must" } else { "cannot" })]
     Needed { id: Digest, can_force: bool, reason: String },
     /// Reading or writing the store's files failed.
@@ -134,12 +134,13 @@ impl ImageLease {
             Ok(())
         });
         if let Err(err) = store.edit(edit).await {
-            tracing::warn!(%err, "the layers of a removed image stay until the next prune");
+            tracing::warn!(%err, "failed to delete the layers of a removed image; they remain \
+                 until the next prune");
         }
     }
 }
 
-/// Works on a copy of the list, which is dropped if there is an error.
+/// Performs a removal on a copy of the image list. The copy is discarded if there is an error.
 struct Remover<'a> {
     inner: &'a Inner,
     index: &'a mut Index,

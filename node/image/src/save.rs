@@ -30,7 +30,7 @@ struct Saved {
     names: BTreeSet<Reference>,
     /// The manifests that are written. Docker's `manifest.json` lists only the first.
     variants: Vec<Variant>,
-    /// The document that its tags point to.
+    /// The manifest or index that the image's tags point to.
     top: Stored,
     /// The manifest and the index that a name with a digest may point to.
     originals: Vec<Stored>,
@@ -44,8 +44,8 @@ type Repacked = BTreeMap<Digest, (Digest, Codec)>;
 type Archive = mpsc::Receiver<io::Result<Bytes>>;
 
 impl ImageStore {
-    /// The images with these names or ids, and their archive. A repository without a tag stands for
-    /// all of its tags.
+    /// Returns the images with these names or ids, and an archive of them. A repository without a
+    /// tag stands for all of its tags.
     pub fn save(&self, names: &[&str]) -> Result<(Vec<Image>, Archive), ResolveError> {
         self.save_platforms(names, &[])
     }
@@ -76,13 +76,15 @@ impl ImageStore {
         self.archive(selection, platforms)
     }
 
-    /// The archive of one image, under names that it need not have on this node.
+    /// Returns an archive of one image under `names`. The image need not have those names on this
+    /// node.
     pub fn save_as(&self, image: &Image, names: &[Reference]) -> Result<Archive, ResolveError> {
         let selection = [(image.id.clone(), names.iter().cloned().collect())];
         self.archive(selection.into(), &[]).map(|(_, archive)| archive)
     }
 
-    /// The archive of the images with these ids, each under these names.
+    /// Returns an archive of several images. `images` maps each image's id to the names that it is
+    /// saved under.
     pub fn save_each(
         &self,
         images: BTreeMap<Digest, BTreeSet<Reference>>,
@@ -225,7 +227,8 @@ fn repack(content: &Arc<Content>, plain: &Digest, codec: Codec, sent: &Digest) -
     match compress(content, plain, codec, &|| true).map_err(io::Error::other)? {
         Some(staged) if staged.digest == *sent => File::open(staged.path()),
         _ => Err(io::Error::other(format!(
-            "layer `{plain}` can't be compressed to the digest that was pushed: save the image by its tag or id"
+            "recompressing layer `{plain}` does not reproduce the digest that was pushed: save \
+             the image by its tag or id"
         ))),
     }
 }

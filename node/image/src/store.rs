@@ -93,7 +93,7 @@ pub enum TagError {
     /// Reading or writing the store's files failed.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The working thread died.
+    /// The worker thread failed.
     #[error("the worker thread failed")]
     Thread(#[from] tokio::task::JoinError),
 }
@@ -113,7 +113,7 @@ pub enum PrepareError {
     /// Reading or writing the store's files failed.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// The working thread died.
+    /// The worker thread failed.
     #[error("the worker thread failed")]
     Thread(#[from] tokio::task::JoinError),
 }
@@ -132,7 +132,8 @@ pub(crate) struct Inner {
     /// Limits the layers in progress, separately for each registry. Any user who deploys can
     /// specify a slow registry, and that must not delay pulls from other registries.
     pub(crate) permits: Semaphores<Option<String>>,
-    /// One layer at a time is compressed, by all CPUs.
+    /// Held while a layer is compressed, so that only one layer is compressed at a time, using all
+    /// CPUs.
     pub(crate) compressing: Arc<tokio::sync::Mutex<()>>,
     /// Held while the image list changes and during garbage collection.
     writer: Mutex<()>,
@@ -141,8 +142,9 @@ pub(crate) struct Inner {
     uses: Mutex<Uses>,
     layer_locks: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     pub(crate) changed: tokio::sync::watch::Sender<()>,
-    /// Held as long as this process has the store. Closing the file would not release it: a child
-    /// that is being spawned has a copy of the descriptor.
+    /// A file lock that is held for as long as this process has the store open. `Flock` unlocks it
+    /// on drop. Merely closing the file would not, because a child that is being spawned has a copy
+    /// of the descriptor.
     _lock: Flock<File>,
 }
 
@@ -155,7 +157,7 @@ struct Uses {
 }
 
 impl ImageStore {
-    /// Opens or makes the store, and removes what a crash left half done; blocks.
+    /// Opens or creates the store, and removes anything that a crash left incomplete. Blocks.
     ///
     /// # Errors
     /// [`OpenError`]: the directory can't be used, another process has it, or the list of images is
@@ -373,7 +375,7 @@ impl Drop for Hold {
     }
 }
 
-/// The blobs and snapshots of layers.
+/// Returns the blob digest and the snapshot's chain id of each of these layers.
 pub(crate) fn layer_names(layers: &[Layer]) -> Vec<Digest> {
     let names = layers.iter().flat_map(|l| [l.blob.clone(), l.chain_id.clone()]);
     names.collect()

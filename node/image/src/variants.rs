@@ -74,7 +74,7 @@ pub struct Variant {
     pub descriptor: Value,
     /// For an attestation, the manifest that it is about.
     pub subject: Option<Digest>,
-    /// Bytes of its blobs, if they are here.
+    /// The size of the variant's blobs in bytes, if they are on this node.
     pub content_bytes: u64,
     /// The blobs of the configuration and the layers. Empty unless all of them are on this node.
     pub(crate) blobs: Vec<Digest>,
@@ -206,7 +206,7 @@ impl ImageStore {
         Some((Value::clone(&config.json), layers))
     }
 
-    /// The manifests of an image. Reads small files.
+    /// Returns the manifests of an image. This reads small files from disk.
     pub fn variants(&self, image: &Image) -> Result<Variants, ContentError> {
         let content = &self.inner.content;
         let index = self.inner.index();
@@ -223,8 +223,8 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// The index with this digest, and its manifests. `None`: the store has no such index. Reads
-    /// small files.
+    /// Returns the index with this digest and its manifests, or `None` if the store has no such
+    /// index. This reads small files from disk.
     pub(crate) fn listed_in(&self, digest: &Digest) -> Option<(Stored, Vec<Variant>)> {
         let top = Stored::read(&self.content, digest).ok()?;
         let ImageIndex { manifests, .. } = serde_json::from_slice(&top.bytes).ok()?;

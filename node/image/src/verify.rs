@@ -55,13 +55,18 @@ impl Verified {
         if is_true {
             self.note(layer);
         } else {
-            tracing::warn!(blob = %layer.blob, diff_id = %layer.diff_id, "a blob is not the layer that its image names");
+            tracing::warn!(
+                blob = %layer.blob,
+                diff_id = %layer.diff_id,
+                "a blob does not match the layer digest in its image's configuration"
+            );
         }
         is_true
     }
 }
 
-/// `None`: the blob can't be read to its end.
+/// Computes the layer's diff id by hashing its decompressed blob. Returns `None` if the blob can't
+/// be read to its end.
 fn diff_id(content: &Content, layer: &Layer, bytes_max: u64) -> Option<Digest> {
     let mut blob = BufReader::with_capacity(READ_BYTES, content.open_blob(&layer.blob).ok()?);
     let magic = magic(&mut blob).ok()?;

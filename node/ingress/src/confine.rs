@@ -113,7 +113,7 @@ fn filter() -> io::Result<Filter> {
             ("fcntl", &[is(1, libc::F_DUPFD_CLOEXEC)]),
             ("ioctl", &[is(1, libc::FIONBIO as i32)]),
             ("prctl", &[is(0, libc::PR_SET_NAME)]),
-            // This is how `abort` ends the process.
+            // A signal to the process itself is allowed, because `abort` needs it.
             ("tgkill", &[is(0, nix::unistd::getpid().as_raw())]),
         ],
     )
@@ -136,7 +136,8 @@ mod tests {
     use std::os::fd::AsRawFd as _;
     use std::os::unix::net::UnixStream;
 
-    /// The filter binds only the calling thread, so the other tests go on.
+    /// The seccomp filter applies only to the calling thread, so it does not affect the other
+    /// tests.
     #[test]
     fn a_filtered_thread_reaches_nothing_but_tcp() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -21,9 +21,8 @@ pub(crate) const ROOT: &str = "proxy.root";
 pub(crate) const STATE: u8 = 1;
 /// Reply with the encoded `ProxyCounters`.
 pub(crate) const COUNTERS: u8 = 2;
-/// The body is an encoded `TrafficPoll`. Reply with the encoded `TrafficPollAnswer`.
-/// A proxy of 0.1.0 does
-/// not know this request.
+/// The body is an encoded `TrafficPoll`. Reply with the encoded `TrafficPollAnswer`. A proxy of
+/// version 0.1.0 does not support this request.
 pub(crate) const TRAFFIC_POLL: u8 = 6;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
@@ -36,11 +35,11 @@ pub(crate) const DRAINING_TASKS: u8 = 5;
 /// Reply with the encoded request counts of each route and version since the previous
 /// `TAKE_REQUESTS`. A proxy of version 0.1.0 does not support this request.
 pub(crate) const TAKE_REQUESTS: u8 = 16;
-/// Reply with the encoded `FailedRequest`s since the last such request. A proxy of 0.2.0 does not
-/// know it.
+/// Reply with the encoded `FailedRequest`s since the previous `TAKE_FAILURES`. A proxy of version
+/// 0.2.0 does not support this request.
 pub(crate) const TAKE_FAILURES: u8 = 17;
 /// The body is an encoded `ProbeRoutes`. Reply with the encoded `Option<RouteResponses>`, which is
-/// `None` until the probes have ended. A proxy of 0.3.0 does not know it.
+/// `None` until the probes have ended. A proxy of version 0.3.0 does not support this request.
 pub(crate) const PROBE_ROUTES: u8 = 18;
 pub(crate) const DONE: u8 = 128;
 /// The request failed. The body is an error message.

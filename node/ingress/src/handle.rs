@@ -40,7 +40,8 @@ const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 /// The pause before a state that failed is sent again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
-/// Names the container or service that has published a TCP port on this machine.
+/// A callback that returns the name of the container or service that has published a TCP port on
+/// this machine.
 pub type PortHolder = Box<dyn Fn(u16) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// Settings for starting a proxy.
@@ -58,7 +59,8 @@ pub struct ProxyOptions {
 pub enum ProxyError {
     /// One of the proxy's ports is already in use.
     #[error(
-        "routes need port {port}, which {holder} has: free the port, or make other nodes the ingress nodes"
+        "routes need port {port}, which is in use by {holder}: free the port, or use other nodes \
+         as ingress nodes"
     )]
     PortTaken { port: u16, holder: String },
     /// The supervisor or the proxy did not start, or did not answer.
@@ -201,7 +203,8 @@ impl Link {
     async fn run(mut self, mut queue: mpsc::Receiver<Call>) {
         loop {
             let retry = sleep_until(self.retry_at.unwrap_or_else(Instant::now));
-            // A reply has no receiver if its caller was cancelled.
+            // Errors from `reply.send` are ignored, because they only mean that the caller was
+            // cancelled.
             tokio::select! {
                 call = queue.recv() => match call {
                     Some(Call::Apply(state, reply)) => {
@@ -248,7 +251,7 @@ impl Link {
         if self.report.send_replace(problem.clone()) != problem {
             match problem {
                 Some(err) => tracing::error!(%err, "the proxy has a problem"),
-                None => tracing::info!("the proxy's problem is gone"),
+                None => tracing::info!("the proxy's problem is resolved"),
             }
         }
         result
@@ -312,13 +315,14 @@ impl Link {
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(records, _)| records)
     }
 
-    /// The body of the proxy's reply to a request of this kind, if a proxy runs and knows the kind.
+    /// Sends a request of this kind, and returns the body of the reply. Returns `None` unless a
+    /// proxy is running and supports the request.
     async fn read(&mut self, kind: u8) -> Option<Vec<u8>> {
         self.connect().await.ok().filter(|is_running| *is_running)?;
         self.ask(&Frame::empty(kind)).await.ok()
     }
 
-    /// Returns whether a supervisor is running.
+    /// Connects to the supervisor, and returns whether one is running.
     async fn connect(&mut self) -> Result<bool, ProxyError> {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         if self.supervisor.is_none() {

@@ -37,7 +37,8 @@ fn copy(from: impl io::Read, path: &Path, bytes_max: u64) {
     }
 }
 
-/// The file is opened each time, so another program may move or delete it.
+/// Appends `chunk` to the log, after rotating the log if it is full. The file is reopened on each
+/// call, so that another program may move or delete it.
 fn append(path: &Path, chunk: &[u8], bytes_max: u64) -> io::Result<()> {
     if path.metadata().is_ok_and(|file| file.len() >= bytes_max) {
         fs::rename(path, path.with_added_extension("1"))?;

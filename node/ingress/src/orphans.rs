@@ -56,7 +56,7 @@ impl Orphan {
         let sent =
             unsafe { libc::syscall(libc::SYS_pidfd_send_signal, pidfd, libc::SIGUSR1, no_info, 0) };
         if let Err(err) = Errno::result(sent) {
-            tracing::debug!(%err, pid = self.pid, "failed to dismiss a proxy");
+            tracing::debug!(%err, pid = self.pid, "failed to signal a proxy to exit");
         }
     }
 
@@ -75,6 +75,6 @@ fn open_process(pid: libc::pid_t) -> Option<OwnedFd> {
 /// `result` must be negative, or a descriptor without an owner.
 unsafe fn owned(result: libc::c_long) -> Option<OwnedFd> {
     let fd = RawFd::try_from(result).ok().filter(|fd| *fd >= 0)?;
-    // SAFETY: the caller promises that it has no owner.
+    // SAFETY: the caller guarantees that nothing else owns the descriptor.
     Some(unsafe { OwnedFd::from_raw_fd(fd) })
 }

@@ -23,9 +23,9 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// WebSocket can keep a replaced proxy running indefinitely.
 const DRAINING_MAX: usize = 4;
 
-/// What a proxy is started with.
+/// The settings and resources with which a proxy is started.
 pub(crate) struct Launch {
-    /// An empty directory, which becomes its root.
+    /// An empty directory, which becomes the proxy's root directory.
     pub(crate) root: PathBuf,
     pub(crate) access_log: PipeWriter,
     /// The listeners stay open while no proxy runs, so connections wait instead of being refused.
@@ -36,7 +36,7 @@ pub(crate) struct Launch {
 #[derive(Default)]
 pub(crate) struct Proxies {
     current: Option<Process>,
-    /// The oldest comes first.
+    /// The replaced proxies that are still draining their connections, oldest first.
     draining: Vec<Process>,
 }
 
@@ -89,7 +89,10 @@ impl Proxies {
         for process in &mut self.draining {
             let reply = process.ask(state).await;
             if reply.kind != DONE {
-                tracing::warn!(err = reply.reason(), "an earlier proxy did not take the state");
+                tracing::warn!(
+                    err = reply.reason(),
+                    "a draining proxy did not accept the new configuration"
+                );
                 process.kill();
             }
         }
@@ -127,7 +130,7 @@ impl Proxies {
         let (status, index, _) = select_all(waits).await;
         let status = status.map_or_else(|err| err.to_string(), |status| status.to_string());
         if index < self.draining.len() {
-            tracing::info!(status, "an earlier proxy has exited");
+            tracing::info!(status, "a draining proxy has exited");
             self.draining.remove(index);
             return;
         }
@@ -143,7 +146,8 @@ impl Proxies {
 }
 
 impl Process {
-    /// The command line and the standard streams are frozen: `binary` may be of any version.
+    /// Starts a proxy process. Its command line and the use of its standard streams must never
+    /// change, because `binary` may be of any version.
     fn spawn(launch: &Launch, binary: &Arc<File>) -> io::Result<Self> {
         let (control, theirs) = UnixStream::pair()?;
         let theirs = theirs.into_std()?;
@@ -177,11 +181,11 @@ impl Process {
             Err(elapsed) => elapsed.into(),
         };
         self.kill();
-        Frame::failed(format!("the proxy did not answer: {err}"))
+        Frame::failed(format!("the proxy did not respond: {err}"))
     }
 
     fn kill(&mut self) {
-        // This fails only if it has exited already.
+        // The error is ignored, because this fails only if the process has already exited.
         drop(self.child.start_kill());
     }
 }

@@ -20,7 +20,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The most worker threads of the proxy, which shares the machine with tasks.
+/// Maximum number of the proxy's worker threads. It is limited because the proxy shares the machine
+/// with tasks.
 const THREADS_MAX: usize = 16;
 /// How many lines of the access log may wait for a slow disk. Further lines are dropped.
 const LOG_LINES_MAX: usize = 4096;
@@ -76,7 +77,8 @@ fn limits(files_max: u64) -> Limits {
     }
 }
 
-/// Lines that are sent here go to standard output.
+/// Starts a thread that writes the access log to standard output, and returns the sender for log
+/// lines.
 fn access_log() -> io::Result<mpsc::SyncSender<String>> {
     let (sender, lines) = mpsc::sync_channel::<String>(LOG_LINES_MAX);
     std::thread::Builder::new().name("log".into()).spawn(move || -> io::Result<()> {
@@ -168,7 +170,9 @@ impl Control {
                 });
             }
             kind => {
-                return Err(io::Error::other(format!("the proxy does not know request {kind}")));
+                return Err(io::Error::other(format!(
+                    "the proxy does not support request type {kind}"
+                )));
             }
         }
         Ok(Frame { kind: DONE, body })
@@ -177,7 +181,7 @@ impl Control {
     fn apply(&mut self, state: &IngressState) -> io::Result<()> {
         let applied = self.proxy.apply(state);
         for problem in applied.problems.iter().filter(|problem| !self.problems.contains(problem)) {
-            tracing::warn!(problem, "a part of the routes can't be used");
+            tracing::warn!(problem, "part of the routing configuration can't be used");
         }
         self.problems = applied.problems;
         for (listener, scheme) in self.listeners.drain(..) {

@@ -220,6 +220,6 @@ async fn has_request(daemon: Option<&Daemon>) {
     use std::os::fd::AsRawFd as _;
     let Some(Daemon { stream, .. }) = daemon else { return std::future::pending().await };
     let peek = || Ok(recv(stream.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK)?);
-    // An error is ignored here, because the read that follows meets it again.
+    // An error is ignored here, because the following read fails with the same error.
     drop(stream.async_io(tokio::io::Interest::READABLE, peek).await);
 }

@@ -59,7 +59,7 @@ impl Upkeep {
         self.good.is_some() && !self.proxies.has_current()
     }
 
-    /// Returns the reply for the daemon.
+    /// Applies the `wanted` binary and state, and returns the reply for the daemon.
     pub(crate) async fn apply(&mut self, wanted: Setup) -> Frame {
         self.wanted = Some(wanted.clone());
         let reply = self.take(&wanted).await;
@@ -76,7 +76,9 @@ impl Upkeep {
         self.apply(wanted).await;
         if self.is_behind {
             match self.start(good).await {
-                Ok(()) => tracing::warn!("the proxy runs with the last state that it could use"),
+                Ok(()) => {
+                    tracing::warn!("the proxy is running with its last working configuration")
+                }
                 Err(err) => tracing::error!(%err, "failed to restart the proxy"),
             }
         }
@@ -139,9 +141,9 @@ mod tests {
     use super::*;
     use crate::frame::{COUNTERS, FAILED, STATE};
 
-    /// A proxy is run as `BINARY proxy` in its root, so with a shell as the binary it is this
-    /// script. It dies of the state `x`, refuses `r`, and answers with its state and its process
-    /// id.
+    /// A fake proxy. A proxy is run as `BINARY proxy` in its root directory, so with a shell as the
+    /// binary, this script runs. It dies on the state `x`, rejects the state `r`, and replies with
+    /// its state and its process id.
     const SCRIPT: &str = include_str!("stand_in_proxy.sh");
 
     #[tokio::test]

@@ -24,7 +24,7 @@ pub(crate) struct Activity {
     discarding: AtomicU64,
     /// The body of the latest request has not been read to its end. Only HTTP/1 sets it.
     has_unread_body: AtomicBool,
-    /// The connection has left HTTP for another protocol.
+    /// Whether the connection was upgraded from HTTP to another protocol.
     is_tunnel: AtomicBool,
     /// Whether the latest response has neither a length nor chunked encoding, so that only closing
     /// the connection marks its end.

@@ -70,7 +70,8 @@ pub(crate) fn outages(table: &Table) -> Vec<Outage> {
     targets(table).into_iter().filter_map(outage).collect()
 }
 
-/// Each service and port that routes lead to, with the route that has the shortest path.
+/// Returns each service and port that some route targets. Of the routes with the same target, the
+/// one with the shortest path is included.
 fn targets(table: &Table) -> BTreeMap<(ServiceId, u16), &Arc<Route>> {
     let mut targets = BTreeMap::new();
     for route in table.routes() {
@@ -176,7 +177,7 @@ mod tests {
     use shoal_model::route::proxy::{Backend, Backends, IngressState, ProxyRoute};
     use tokio::net::{TcpListener, TcpSocket};
 
-    /// One route to one task at this port of loopback.
+    /// Returns a table with one route to one task, which listens on this loopback port.
     fn table(port: u16) -> Table {
         let service_id = ServiceId::from_bits(1);
         let route = ProxyRoute {
@@ -205,14 +206,15 @@ mod tests {
         Table::default().next(&state, &mut Vec::new()).0
     }
 
-    /// Whether the outage is a refusal, and whether the task has answered before.
+    /// Runs a check. If it finds an outage, returns whether the connection was refused, and whether
+    /// the task has ever responded.
     async fn checked(table: &Table) -> Option<(bool, bool)> {
         check_service(Arc::clone(table.routes().next().unwrap())).await;
         outages(table).first().map(|outage| (outage.is_refused, outage.has_answered))
     }
 
-    /// Takes one connection, reads until it is half closed or has sent something, and closes it
-    /// after `answer`.
+    /// Accepts one connection, waits for data or a half-close, sends `answer`, and closes the
+    /// connection. Returns the received data.
     async fn serve_one(listener: &TcpListener, answer: &str) -> String {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut bytes = [0; 1_024];

@@ -18,7 +18,8 @@ const DISCARD: Duration = Duration::from_secs(5);
 pub(crate) struct ClientBody {
     /// Always `Some`, until `drop` takes it.
     body: Option<Incoming>,
-    /// The activity of the client's connection, if that speaks HTTP/2 and the request has a body.
+    /// The activity tracker of the client's connection. Set only for an HTTP/2 request that has a
+    /// body.
     activity: Option<Arc<Activity>>,
 }
 

@@ -47,7 +47,7 @@ const BINDING_HEADERS: [&str; 6] =
 
 type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
-/// What a request says about the compression of its response.
+/// The client's preferences for the compression of a response, taken from its request.
 #[derive(Clone, Copy)]
 pub(crate) struct Acceptance {
     encoding: Option<Encoding>,
@@ -71,8 +71,8 @@ impl Acceptance {
         }
     }
 
-    /// Changes the head of a task's response, and returns the encoder for its body. `length` is
-    /// that body's, if it is known.
+    /// Adjusts the head of a task's response for compression, and returns the encoder for its body.
+    /// `length` is the body's length, if known.
     pub(crate) fn begin<B>(
         self,
         rules: &Compression,

@@ -1,5 +1,5 @@
-//! Tells browsers which pages of other origins may use a route (the Fetch standard, section 3.3).
-//! Pure.
+//! CORS: tells browsers which other origins may use a route (the Fetch standard, section 3.3). Does
+//! no I/O.
 //!
 //! *Invariant:* if the allowed origin is `*`, the requester's own origin is never echoed, so `*`
 //! never lets a page send credentials.
@@ -27,7 +27,7 @@ pub(crate) struct CorsRules {
 }
 
 impl CorsRules {
-    /// `None` if an expression can't be compiled.
+    /// Compiles the rules. Returns `None` if a regular expression can't be compiled.
     pub(crate) fn compile(cors: &Cors) -> Option<Self> {
         let compile = |pattern: &String| {
             RegexBuilder::new(pattern).size_limit(RegexRedirect::COMPILED_BYTES_MAX).build().ok()

@@ -51,7 +51,8 @@ impl Checks {
         self.removed.retain(|task| task.active() > 0 || !task.connections().is_empty());
     }
 
-    /// Checks exactly the tasks on `silent_nodes`, among the `present` ones and the removed ones.
+    /// Starts and stops checks so that exactly the tasks on `silent_nodes` (the unreachable nodes)
+    /// are checked. This covers both the `present` tasks and the removed ones.
     ///
     /// # Panics
     /// If called outside of a runtime while there is such a task.
@@ -101,8 +102,8 @@ async fn cut_when_dead(task: Weak<Task>, patience: Duration) {
     }
 }
 
-/// Returns when the other machine has accepted or refused a connection, or if this machine can't
-/// try.
+/// Waits until the remote machine accepts or refuses a connection. Also returns if a local error
+/// prevents the attempt.
 async fn answer_of(address: SocketAddr) {
     while TcpStream::connect(address).await.is_err_and(|error| is_unreachable(&error)) {
         sleep(PAUSE).await;

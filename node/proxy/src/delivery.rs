@@ -26,7 +26,7 @@ pub(crate) struct Delivery {
     status: StatusCode,
     status_at: Instant,
     bytes: usize,
-    /// The client is ready for more, and the task has sent nothing.
+    /// Whether the client is ready for more data, and is waiting for the task to send it.
     awaits_task: bool,
 }
 

@@ -119,7 +119,7 @@ impl Pages {
         self.rules.covers(status.as_u16()) && (is_admitted || !needs_login) && !is_stopped
     }
 
-    /// The response with the page in place of its body.
+    /// Returns the response with its body replaced by the error page.
     pub(crate) async fn replace(
         &self,
         request: Box<PageRequest>,

@@ -67,8 +67,8 @@ pub(crate) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// The caller must keep the lease, and drive its link, for as long as the response's body is
-    /// read.
+    /// Delivers the request, and returns the response with a lease on its task. The caller must
+    /// keep the lease, and drive its link, for as long as the response's body is read.
     pub(crate) async fn run(
         mut self,
         request: Box<Request<Upload>>,
@@ -118,8 +118,8 @@ impl Exchange<'_> {
         Some((response, lease))
     }
 
-    /// Sends the request until a task answers. With `lacking`, only tasks of the other version get
-    /// it.
+    /// Sends the request, with retries, until a task responds. If `lacking` is set, only tasks of a
+    /// different version than that task are tried.
     async fn send(
         &mut self,
         mut request: Box<Request<Upload>>,
@@ -267,7 +267,8 @@ impl Exchange<'_> {
             };
             let was_avoided = lease.task.is_avoided(kind.port);
             let connecting = Link::connect(lease.task.socket(kind.port), kind, self.tls);
-            // Boxed, so that the future of every request is not as large as this rare one.
+            // Connecting is rare and its future is large, so it is boxed to keep the future of
+            // every request small.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
                 Ok(Ok(link)) => {
                     lease.task.connected(&link, kind.port);
@@ -304,7 +305,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns whether the route has moved to another service or port.
+    /// Updates the target if the route has moved to another service or port, and returns whether it
+    /// has.
     fn follow_route(&mut self) -> bool {
         let old = &self.target;
         let moved = (self.present_target)()
@@ -312,8 +314,8 @@ impl Exchange<'_> {
         moved.map(|new| self.target = new).is_some()
     }
 
-    /// Returns `None` if the backend times out, that is, it neither responds nor reads more of the
-    /// body.
+    /// Sends the request, and waits for the response. Returns `None` if the backend times out, that
+    /// is, it neither responds nor reads more of the body.
     async fn answer(
         &self,
         link: &mut Link,

@@ -1,4 +1,5 @@
-//! Asks another service whether a request may pass, with the headers that Traefik sends.
+//! Forward authentication: asks another service whether to admit a request, sending the same
+//! headers as Traefik.
 
 use crate::exchange::Exchange;
 use crate::headers::{self, is_alias, remove_if, text};

@@ -158,7 +158,8 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
-    // Most messages name only `Keep-Alive`, which is removed anyway.
+    // Collect the headers that `Connection` lists. Most messages list only `Keep-Alive`, which is
+    // removed anyway.
     let named: Vec<_> = items(headers, header::CONNECTION)
         .filter(|item| *item != b"keep-alive")
         .filter_map(|item| HeaderName::from_bytes(item).ok())
@@ -193,7 +194,8 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Formats the address once for all requests of the connection.
+    /// Creates a peer. Its address is formatted here once, and reused for all requests of the
+    /// connection.
     pub fn new(address: IpAddr, is_tls: bool) -> Self {
         let address = address.to_canonical();
         Self { address, is_tls, text: text(address.to_string()) }
@@ -211,8 +213,8 @@ pub(crate) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
     networks.iter().any(|network| network.contains(&address))
 }
 
-/// A header's value from text that the proxy has made. It is empty if the text has control
-/// characters.
+/// Converts text that the proxy has generated to a header value. The value is empty if the text has
+/// control characters.
 pub(crate) fn text(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
@@ -279,7 +281,8 @@ pub fn forward(
     client
 }
 
-/// HTTP/2 sends each cookie in a separate header, and HTTP/1.1 allows only one such header.
+/// Merges all `Cookie` headers into one. HTTP/2 sends each cookie in a separate header, and
+/// HTTP/1.1 allows only one such header.
 fn join_cookies(headers: &mut HeaderMap) {
     let cookies = headers.get_all(header::COOKIE);
     if cookies.iter().nth(1).is_some() {

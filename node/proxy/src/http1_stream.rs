@@ -32,7 +32,7 @@ pub(crate) struct Http1Stream {
 }
 
 impl Http1Stream {
-    /// `linger` limits how long the rest of a refused request is read.
+    /// Wraps `stream`. `linger` limits how long the rest of a refused request is read.
     pub(crate) fn new(
         stream: Box<dyn ClientStream>,
         activity: &Arc<Activity>,

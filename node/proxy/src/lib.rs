@@ -124,7 +124,7 @@ use tokio::net::TcpListener;
 /// A future that completes when some event has happened. It need not be awaited.
 pub type Wait = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What the clients of a listener speak.
+/// The protocol that the clients of a listener use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     Http,
@@ -178,7 +178,7 @@ impl Proxy {
         }
     }
 
-    /// Every request that begins after this call follows `state`.
+    /// Applies `state`. Every request that begins after this call is routed by it.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -267,7 +267,7 @@ impl Proxy {
         self.shared.failures.take()
     }
 
-    /// What has been counted for the present routes and tasks.
+    /// Returns the counters of the current routes and tasks.
     pub fn counters(&self) -> ProxyCounters {
         let table = self.shared.table();
         let arrivals = self.shared.arrivals.each_ref().map(|count| count.load(Relaxed));

@@ -45,7 +45,7 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Spawne
 pub(crate) struct Kind {
     pub(crate) port: u16,
     pub(crate) is_http2: bool,
-    /// `None` without TLS.
+    /// The server name (SNI) of the connection, or `None` if it does not use TLS.
     pub(crate) tls_name: Option<NameId>,
     /// The only client that may use the connection, because that client has
     /// [logged in](crate::login) on it.
@@ -170,8 +170,8 @@ impl Link {
         }
     }
 
-    /// The request is boxed, because otherwise each `async fn` in the call chain would keep a copy
-    /// of it.
+    /// Sends a request over this connection. The request is boxed, because otherwise each `async
+    /// fn` in the call chain would keep a copy of it.
     pub(crate) async fn send(&mut self, request: Box<Request<Upload>>) -> Sent {
         self.orders.closes_gently.store(false, Relaxed);
         self.orders.written_bytes.store(0, Relaxed);

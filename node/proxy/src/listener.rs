@@ -164,7 +164,7 @@ pub(crate) enum HangUp {
 impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
     type Response = hyper::Response<crate::reply_body::Reply>;
     type Error = HangUp;
-    /// Boxed, so that an idle connection does not hold the memory of a request.
+    /// The future is boxed, so that an idle connection does not hold the memory of a request.
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
@@ -197,7 +197,7 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
 
 async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn ClientStream>) {
     let mut builder = http1::Builder::new();
-    // Head and body are copied into one buffer, and so into one record of TLS.
+    // The head and the body are copied into one buffer, so that they are sent in one TLS record.
     builder.max_buf_size(BUFFER_BYTES).header_read_timeout(None).writev(false);
     builder.max_headers(HEADERS_MAX).preserve_header_case(true).title_case_headers(true);
     let linger = connection.shared.limits.client_silence;

@@ -30,7 +30,7 @@ const TIME_MAX: Duration = Duration::from_secs(1);
 /// The state of one service's preference for local tasks.
 #[derive(Default)]
 pub(crate) struct Locality {
-    /// From 0 to [`SHARE_MAX`].
+    /// How many requests out of `WHOLE` prefer local tasks, from 0 to [`SHARE_MAX`].
     share: u32,
     turn: u32,
     unanswered: u32,
@@ -109,10 +109,11 @@ fn next_share(share: u32, local: Answers, remote: Answers) -> u32 {
 mod tests {
     use super::*;
 
-    /// Sends `rate` requests a second for ten seconds to one task here and two elsewhere, which
-    /// answer after 500 µs. `local` gets the percentage of the last hundred requests that came
-    /// here, and says how the next one ends, if it does. Returns that percentage for the second
-    /// half.
+    /// Simulates `rate` requests a second for ten seconds, to one local task and two remote tasks
+    /// that respond after 500 µs. The closure `local` models the local task: given its percentage
+    /// of the last hundred requests, it returns the response time in µs and whether the request
+    /// failed, or `None` for no response. Returns the local task's percentage in the second half of
+    /// the run.
     fn local_percent(rate: u32, local: impl Fn(u32) -> Option<(u64, bool)>) -> u32 {
         let (mut locality, start) = (Locality::default(), Instant::now());
         let mut places = Vec::new();

@@ -12,12 +12,12 @@ use std::sync::{Arc, Weak};
 /// Maximum number of paths per service that are remembered as having worked.
 const KNOWN_PATHS_MAX: usize = 512;
 
-/// Who has sent a request.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The hashes of the client's address and of the path.
+    /// A client, with the hashes of its address and of the requested path.
     Client { client: u32, path: u32 },
-    /// The proxy itself.
+    /// The proxy itself, sending a probe.
     Probe,
 }
 
@@ -54,8 +54,8 @@ pub(crate) struct KnownPaths(Box<[AtomicU32]>);
 pub(crate) struct FrontPage {
     has_worked: AtomicBool,
     have_others_worked: AtomicBool,
-    /// A request has failed since the last success, and a front page that never works does not
-    /// explain that.
+    /// Whether a request has failed since the last success on another path. A failure of the front
+    /// page is not counted once other paths have worked.
     is_failing: AtomicBool,
 }
 
@@ -159,7 +159,7 @@ impl MeterSlot {
         *self.0.lock() = Arc::downgrade(meter);
     }
 
-    /// A request without an `origin` is not counted.
+    /// Counts a request as sent. A request without an `origin` is not counted.
     pub(crate) fn begin(&self, origin: Option<Origin>) -> Attempt {
         let meter = self.0.lock().upgrade();
         meter.zip(origin).map_or(Attempt(None), |(meter, origin)| meter.begin(origin))

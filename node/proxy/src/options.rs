@@ -1,6 +1,6 @@
 //! Combines the route options that modify requests or responses. Each option has its own module.
 //!
-//! An option that is off costs a request one comparison.
+//! A disabled option costs only one comparison per request.
 
 use crate::compression::{Acceptance, Encoder};
 use crate::cors::CorsRules;

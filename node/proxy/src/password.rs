@@ -65,7 +65,8 @@ struct User {
 }
 
 impl Users {
-    /// A line that can't be used admits nobody, and is named in `problems`.
+    /// Parses an `htpasswd` file. A line that can't be used admits nobody, and is reported in
+    /// `problems`.
     pub(crate) fn parse(text: &str, problems: &mut Vec<String>) -> Self {
         let mut users = HashMap::new();
         for (index, line) in text.lines().map(str::trim).enumerate() {
@@ -73,10 +74,14 @@ impl Users {
             match (fields.next(), fields.next()) {
                 _ if line.is_empty() || line.starts_with('#') => {}
                 (Some(name), Some(hash)) if is_usable(hash) => {
-                    users.insert(name.to_owned(), User { hash: hash.to_owned(), known: Arc::default() });
+                    users.insert(
+                        name.to_owned(),
+                        User { hash: hash.to_owned(), known: Arc::default() },
+                    );
                 }
                 _ => problems.push(format!(
-                    "line {} of its users is ignored: write it with `htpasswd -B`, at a cost of at most {BCRYPT_COST_MAX}",
+                    "line {} of its htpasswd file is ignored: generate the line with `htpasswd \
+                     -B` and a bcrypt cost of at most {BCRYPT_COST_MAX}",
                     index + 1
                 )),
             }

@@ -42,7 +42,7 @@ fn needs_escape(byte: u8) -> bool {
     matches!(byte, b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | 0x80..)
 }
 
-/// `%` and the two digits of `byte`.
+/// Returns the percent-encoding of `byte`: `%` and two hex digits.
 pub(crate) fn escape_byte(byte: u8) -> [char; 3] {
     let digit = |value: u8| char::from(b"0123456789ABCDEF"[usize::from(value)]);
     ['%', digit(byte >> 4), digit(byte & 15)]

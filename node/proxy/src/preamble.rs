@@ -12,7 +12,7 @@ const LONGEST: usize = 4096;
 /// The result of parsing the first bytes of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Preamble {
-    /// Too few to tell.
+    /// More bytes are needed to decide.
     Incomplete,
     Invalid,
     /// A header of `length` bytes. It has no client address if the connection is the load
@@ -23,7 +23,7 @@ pub enum Preamble {
     },
 }
 
-/// Reads the start of `bytes`.
+/// Parses the PROXY header at the start of `bytes`.
 pub fn parse(bytes: &[u8]) -> Preamble {
     let agrees = |start: &[u8]| std::iter::zip(bytes, start).all(|(a, b)| a == b);
     if agrees(SIGNATURE) {

@@ -31,10 +31,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// It is read so that the task does not log a broken connection.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// So many redirects in a row count as a loop. Browsers give up after 20, and Go's client after 10.
+/// This many consecutive redirects count as a loop. Browsers give up after 20, and Go's client
+/// after 10.
 const REDIRECTS_MAX: usize = 10;
 
-/// Why a probe has got no status.
+/// Why a probe received no HTTP status.
 pub(crate) enum Failure {
     Connect(io::Error),
     /// The task has answered in another protocol.
@@ -150,7 +151,7 @@ pub(crate) fn is_http2(route: &Route) -> bool {
     route.source.options.protocol == BackendProtocol::H2c
 }
 
-/// `None` if the route leads to no task.
+/// Builds the probe request for a route. Returns `None` if the route does not forward to a task.
 pub(crate) fn request(route: &Route) -> Option<Request<Upload>> {
     let options = &route.source.options;
     if route.source.port == 0 || options.redirect.is_some() {

@@ -1,5 +1,5 @@
-//! Limits the rate of each client's requests, by the generic cell rate algorithm: a token bucket in
-//! one number.
+//! Limits the rate of each client's requests with the generic cell rate algorithm (GCRA), which
+//! stores a token bucket as a single number.
 //!
 //! All routes share one fixed-size table, which survives every change of the routes. When it is
 //! full, the client that has used the least of its limit is evicted. So a flood of addresses locks
@@ -36,7 +36,7 @@ pub(crate) struct Buckets {
 #[derive(Clone, Copy, Default)]
 struct Slot {
     key: u64,
-    /// When the bucket is full again, counted from the epoch.
+    /// When the bucket will be full again, in nanoseconds since `Buckets::epoch`.
     full_at_ns: u64,
 }
 
@@ -74,8 +74,8 @@ impl Buckets {
         Some(response)
     }
 
-    /// The error says for how long the client has to wait. A request that is refused does not
-    /// count.
+    /// Takes a token from the client's bucket, or returns how long the client has to wait. A
+    /// refused request takes no token.
     fn take(&self, key: u64, limit: &RateLimit, now_ns: u64) -> Result<(), Duration> {
         let interval_ns =
             limit.period_ms.saturating_mul(1_000_000) / u64::from(limit.requests.max(1));

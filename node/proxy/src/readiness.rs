@@ -22,7 +22,8 @@ pub(crate) fn is_check<B>(request: &Request<B>, refusal: StatusCode) -> bool {
             || (refusal == StatusCode::BAD_REQUEST && lacks_only_a_host()))
 }
 
-/// Answers a check, and notes that there is a load balancer.
+/// Responds to a readiness check. Unless the check comes from loopback, it is recorded as a sign
+/// that there is a load balancer.
 pub(crate) fn answer(connection: &Connection) -> Response<Content> {
     let shared = &connection.shared;
     if !connection.peer.address.is_loopback() {

@@ -99,12 +99,12 @@ impl Asked {
 
 #[cfg(test)]
 impl Asked {
-    /// A request that a page of the site has caused.
+    /// Returns a same-origin request, as a browser sends on behalf of one of the site's pages.
     pub(crate) fn by_page(path: &str) -> Self {
         Self::new(&Request::get(path).header(FETCH_SITE, "same-origin").body(()).unwrap(), true)
     }
 
-    /// `line` is a method and a target on `https://shop.test`.
+    /// Returns a request to `https://shop.test`. `line` contains its method and its target.
     pub(crate) fn of(line: &str) -> Self {
         let (method, target) = line.split_once(' ').unwrap();
         let request = Request::builder().method(method).uri(target).header("host", "shop.test");

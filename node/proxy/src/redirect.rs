@@ -17,7 +17,7 @@ const MATCHES_MAX: usize = 16;
 pub(crate) struct Redirects(Vec<(Regex, RegexRedirect)>);
 
 impl Redirects {
-    /// `None` if an expression can't be compiled.
+    /// Compiles the redirects. Returns `None` if a regular expression can't be compiled.
     pub(crate) fn compile(all: &[RegexRedirect]) -> Option<Self> {
         let compile = |redirect: &RegexRedirect| {
             let mut builder = RegexBuilder::new(&redirect.regex);
@@ -27,7 +27,7 @@ impl Redirects {
         all.iter().map(compile).collect::<Option<_>>().map(Self)
     }
 
-    /// The answer of the first redirect that changes the request's URL.
+    /// Returns the response of the first redirect rule that changes the request's URL.
     pub(crate) fn answer(&self, head: &Parts, is_secure: bool) -> Option<Response<Content>> {
         self.0.first()?;
         let scheme = if is_secure { "https" } else { "http" };

@@ -73,7 +73,8 @@ pub(crate) async fn handle(
             if let Some((pages, request)) =
                 route.options.page(&mut wishes, response.status(), ticket.is_admitted)
             {
-                // Boxed, so that other requests have a small future.
+                // This future is boxed, so that it does not enlarge the future of requests that
+                // need no error page.
                 response =
                     Box::pin(pages.replace(request, response, &connection.shared.limits)).await;
             }
@@ -203,14 +204,15 @@ fn answer_without_route(request: &Request<ClientBody>) -> Option<StatusCode> {
     {
         Some(StatusCode::EXPECTATION_FAILED)
     } else if request.method() == Method::OPTIONS && request.uri().path() == "*" {
-        // This asks only whether the server is there (RFC 9110, section 9.3.7).
+        // `OPTIONS *` only checks that the server is reachable (RFC 9110, section 9.3.7).
         Some(StatusCode::OK)
     } else {
         None
     }
 }
 
-/// The target's own host (its `authority` component) wins over `Host` (RFC 9112, section 3.2.2).
+/// Returns the request's host. The `authority` component of the request target takes precedence
+/// over the `Host` header (RFC 9112, section 3.2.2).
 fn authority(request: &Request<ClientBody>) -> Option<HeaderValue> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     match (request.uri().authority(), hosts.next(), hosts.next()) {
@@ -349,7 +351,8 @@ impl Passage<'_> {
         }
         self.route.options.request_headers.set(Stage::BeforeLogin, &mut head.headers);
         if self.route.users.is_some() || options.forward_auth.is_some() {
-            // Boxed, so that requests without a login have a small future.
+            // This future is boxed, so that it does not enlarge the future of requests that need no
+            // authentication.
             if let Some(refusal) = Box::pin(self.authenticate(head, ticket)).await? {
                 return Ok(Some(refusal));
             }

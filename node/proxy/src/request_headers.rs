@@ -1,15 +1,16 @@
-//! The headers that a route sets in its requests, or removes from them. Pure.
+//! The headers that a route sets in its requests, or removes from them. Does no I/O.
 
 use crate::headers::remove_aliases;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use shoal_model::route::options::{RequestHeader, Stage, is_framing_header};
 
-/// An empty value removes the header.
+/// The request headers that one route sets. An empty value removes the header.
 #[derive(Default)]
 pub(crate) struct RequestHeaders(Vec<(Stage, HeaderName, HeaderValue)>);
 
 impl RequestHeaders {
-    /// `None` if one of them can't be set.
+    /// Parses the configured headers. Returns `None` if one of them is invalid, or may not be
+    /// changed.
     pub(crate) fn compile(all: &[RequestHeader]) -> Option<Self> {
         let compile = |given: &RequestHeader| {
             let name = given.name.parse::<HeaderName>().ok()?;
@@ -32,7 +33,7 @@ impl RequestHeaders {
         }
     }
 
-    /// What the route sets this header to.
+    /// Returns the value that the route sets for this header.
     pub(crate) fn get(&self, name: &HeaderName) -> Option<&HeaderValue> {
         self.0.iter().rfind(|(_, own, _)| own == name).map(|(.., value)| value)
     }

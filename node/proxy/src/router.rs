@@ -74,7 +74,7 @@ struct Entry<T> {
 /// How a route's prefix is compared.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Matching {
-    /// The route refuses some clients.
+    /// Whether the route has access control, and so refuses some clients.
     pub is_guarded: bool,
     /// The prefix may end within a segment.
     pub is_partial: bool,
@@ -87,7 +87,7 @@ pub struct Matching {
     pub rank: Option<Priority>,
 }
 
-/// What a [`Router`] finds.
+/// The result of a lookup in a [`Router`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Found<T> {
     Route(T),
@@ -119,7 +119,7 @@ impl<T> Router<T> {
         self.find_among(host, path, &|_| true)
     }
 
-    /// As [`Self::find`], as if there were only the routes that `takes` accepts.
+    /// Like [`Self::find`], but considers only the routes for which `takes` returns `true`.
     pub fn find_among(&self, host: &str, path: &str, takes: &dyn Fn(&T) -> bool) -> Found<&T> {
         let entry = match self.first(host, path, takes) {
             Found::Route(entry) => entry,
@@ -194,7 +194,8 @@ impl<T> Entry<T> {
         })
     }
 
-    /// Both arguments must be in the form in which a lenient backend would interpret them.
+    /// Whether `path` matches `prefix` under this entry's rules. Both must be in the form in which
+    /// a lenient backend would interpret them.
     fn covers_loosely(&self, path: &str, prefix: &str) -> bool {
         if self.matching.is_exact {
             return path == prefix;

@@ -28,8 +28,8 @@ const NEW: usize = 1;
 /// the two groups.
 const LOCAL: usize = 2;
 
-/// Lives for as long as the service is in the state, so a request that is waiting for a task sees
-/// new tasks.
+/// The tasks of one service. This value lives for as long as the service is in the state, so a
+/// request that is waiting for a task sees new tasks.
 #[derive(Default)]
 pub(crate) struct Service {
     members: watch::Sender<Members>,
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
     use shoal_model::TaskId;
 
-    /// Task 2 is the canary, and task 3 runs on this node.
+    /// Returns backends with these task ids. Task 2 is the canary, and task 3 runs on this node.
     fn backends(ids: &[u128]) -> Backends {
         let backend = |id: &u128| Backend {
             task_id: TaskId::from_bits(*id),
@@ -307,7 +307,8 @@ mod tests {
         Backends { tasks: ids.iter().map(backend).collect(), canary_percent }
     }
 
-    /// A service whose task 1 is to replace task 0, and these two.
+    /// Returns a service in mid-update, in which task 1 is to replace task 0, together with both
+    /// tasks.
     fn updating() -> (Service, [Arc<Task>; 2]) {
         let service = Service::default();
         service.update(&backends(&[0]));

@@ -1,4 +1,4 @@
-//! What all connections share, and what the requests of one connection share.
+//! The state that all connections share, and the state that the requests of one connection share.
 
 use crate::activity::Activity;
 use crate::balancer::Balancer;

@@ -184,14 +184,19 @@ impl Table {
         let authority = self.authority(source);
         if source.options.forward_auth.is_some() && authority.is_none() {
             problems.push(
-                "it admits nobody, because its forward authentication can't be asked".to_owned(),
+                "all requests are denied, because the forward authentication service can't be \
+                 queried"
+                    .to_owned(),
             );
         }
         let page_service = source.options.page_service();
         let page_service = page_service.and_then(|pages| self.services.get(&pages.service_id));
         let options = Options::new(key, source, page_service.cloned());
         if options.is_broken {
-            problems.push("it admits nobody, because one of its options can't be used".to_owned());
+            problems.push(
+                "all requests are denied, because one of the route's options can't be used"
+                    .to_owned(),
+            );
         }
         Route {
             key: key.clone(),

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub(crate) struct Tallies(Mutex<BTreeMap<Option<u64>, RequestCounts>>);
 
-/// One request. It is counted when this is dropped, and so also if its client leaves before the
-/// answer.
+/// Counts one request when it is dropped, so the request is counted even if its client disconnects
+/// before the response.
 pub(crate) struct Tally<'a> {
     pub(crate) course: &'a Course,
     tallies: &'a Tallies,

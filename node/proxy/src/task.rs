@@ -40,8 +40,8 @@ pub(crate) struct Task {
     pub(crate) is_local: bool,
     pub(crate) version: u64,
     pub(crate) moved_port: Mutex<Option<MovedPort>>,
-    /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id
-    /// away.
+    /// The value of the sticky cookie for this task. It is the same on all nodes, and does not
+    /// reveal the task's id.
     pub(crate) token: String,
     pub(crate) meter: MeterSlot,
     pub(crate) vitals: Vitals,
@@ -144,7 +144,7 @@ impl Task {
         self.active() >= if self.has_answered.load(Relaxed) { OPEN_FOR_OUTCOME } else { 1 }
     }
 
-    /// Whether a response that began during a release waits for its client.
+    /// Whether a response that began during a release is waiting for its client to read more.
     pub(crate) fn is_held(&self) -> bool {
         self.unread.load(Relaxed) > 0
     }
@@ -329,7 +329,7 @@ impl Lease {
         !self.is_awaited
     }
 
-    /// From now on a stop of the task does not wait for this request.
+    /// Marks this request as one that stopping the task does not wait for.
     pub(crate) fn stop_awaiting(&mut self) {
         if std::mem::take(&mut self.is_awaited) {
             self.task.awaited.fetch_sub(1, SeqCst);

@@ -21,7 +21,7 @@ use tokio_rustls::{Connect, TlsConnector};
 /// One route's settings for TLS connections to its tasks.
 pub(crate) struct TaskTls {
     name: ServerName<'static>,
-    /// For HTTP/1.1, and for HTTP/2.
+    /// The TLS connectors for HTTP/1.1 and for HTTP/2, in that order.
     connectors: [TlsConnector; 2],
     pub(crate) id: NameId,
 }
@@ -44,8 +44,8 @@ impl TaskTls {
         Some(Self { name, connectors, id: NameId(hasher.finish()) })
     }
 
-    /// The handshake happens at the first read or write, so it falls under the same timeout as a
-    /// busy task's response.
+    /// Wraps `stream` in TLS. The handshake happens at the first read or write, so it falls under
+    /// the same timeout as a busy task's response.
     pub(crate) fn secure<S>(&self, stream: S, is_http2: bool) -> Secured<S>
     where
         S: AsyncRead + AsyncWrite + Unpin,

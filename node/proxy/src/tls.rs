@@ -24,7 +24,8 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// A host whose new certificate is broken keeps its old one.
+    /// Replaces the certificates with the `wanted` ones. A host whose new certificate is broken
+    /// keeps its old one.
     pub(crate) fn update(
         &self,
         wanted: &BTreeMap<Host, SiteCertificate>,
@@ -60,9 +61,10 @@ impl Certificates {
             Some(wanted) if nameless.as_ref().is_some_and(|(old, _)| old == wanted) => {}
             Some(wanted) => match load(wanted) {
                 Ok(key) => *nameless = Some((wanted.clone(), Arc::new(key))),
-                Err(error) => {
-                    problems.push(format!("the nameless certificate can't be used: {error}"))
-                }
+                Err(error) => problems.push(format!(
+                    "the certificate for clients that send no server name (SNI) can't be \
+                         used: {error}"
+                )),
             },
         }
     }
@@ -97,7 +99,7 @@ fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Erro
     let chain = CertificateDer::pem_slice_iter(site.chain.as_bytes()).collect::<Result<_, _>>()?;
     // The parser's error is replaced, because its message may quote the key.
     let key = PrivateKeyDer::from_pem_slice(site.key.0.as_bytes())
-        .map_err(|_| "its key is not in PEM")?;
+        .map_err(|_| "its key is not in PEM format")?;
     Ok(CertifiedKey::from_der(chain, key, &provider())?)
 }
 

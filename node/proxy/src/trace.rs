@@ -32,7 +32,7 @@ pub(crate) struct Trace {
     /// either side.
     is_stream: bool,
     status: Option<u16>,
-    /// What has gone wrong, and how long after the start.
+    /// The cause of the failure, and how long after the start of the request it occurred.
     outcome: Option<(Cause, Duration)>,
     /// When the proxy started to wait for the task to send more of a page.
     stalled_at: Option<Instant>,

@@ -137,7 +137,7 @@ impl TrafficPolls {
         }
     }
 
-    /// The tasks that get the probes of this poll.
+    /// Returns the tasks that get this poll's probes. The selection rotates from poll to poll.
     fn in_turn(&self, tasks: &[Arc<Task>]) -> Vec<Arc<Task>> {
         let first = self.turn.checked_rem(tasks.len()).unwrap_or(0);
         tasks.iter().cycle().skip(first).take(PROBES_PER_VERSION).cloned().collect()

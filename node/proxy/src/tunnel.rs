@@ -21,8 +21,8 @@ pub(crate) struct UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// An upgrade to another HTTP version is ignored, because the requests in such a tunnel would
-    /// bypass every route's access control.
+    /// Returns the request's upgrade, if it asks for one. An upgrade to another HTTP version is
+    /// ignored, because the requests in such a tunnel would bypass every route's access control.
     pub(crate) fn of(request: &mut Request<ClientBody>) -> Option<Self> {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();
@@ -74,7 +74,7 @@ impl UpgradeRequest {
 }
 
 fn announce(headers: &mut HeaderMap, protocol: HeaderValue) {
-    // Some programs compare this value case-sensitively.
+    // `Upgrade` is capitalized, because some programs compare this value case-sensitively.
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, protocol);
 }
@@ -104,7 +104,7 @@ async fn relay(client: Upgraded, backend: Upgraded, connection: &Connection) {
     }
 }
 
-/// The buffer starts small, since most tunnels carry little.
+/// Copies one direction of a tunnel. The buffer starts small, since most tunnels carry little data.
 async fn copy(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,

@@ -20,7 +20,7 @@ pub(crate) struct Progress {
     pub(crate) has_moved: AtomicBool,
     /// The status to respond with if the upload failed through the client's fault.
     pub(crate) refusal: OnceLock<StatusCode>,
-    /// The task is ready for more, and the client has sent nothing.
+    /// Whether the task is ready for more of the body, and is waiting for the client to send it.
     awaits_client: AtomicBool,
     moved_at: Mutex<Option<Instant>>,
 }
@@ -36,7 +36,7 @@ impl Progress {
     }
 }
 
-/// The default is an empty body.
+/// The body of a request that is sent to a task. The default is an empty body.
 #[derive(Default)]
 pub(crate) struct Upload(Option<Box<Flow>>);
 
@@ -50,7 +50,7 @@ struct Flow {
     body: ClientBody,
     /// The wait for the task's `100 Continue`. The body is not read until this future completes.
     consent: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    /// What [`drop_if_empty`] has read.
+    /// The first chunk of the body, if [`drop_if_empty`] has already read it.
     first: Option<Bytes>,
     rules: Rules,
     bytes: u64,
@@ -77,7 +77,7 @@ impl Upload {
         }))
     }
 
-    /// `None` if there is no body.
+    /// Returns the upload's shared progress, or `None` if there is no body.
     pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
         self.0.as_ref().map(|flow| Arc::clone(&flow.progress))
     }
@@ -179,7 +179,7 @@ impl Flow {
 /// The error that aborts a request to a task. The status for the client is recorded in the upload's
 /// `Progress`.
 #[derive(Debug, thiserror::Error)]
-#[error("the client's body was refused")]
+#[error("the client's request body was refused")]
 pub(crate) struct BodyRefused;
 
 impl Body for Upload {

@@ -39,12 +39,12 @@ impl Visit {
         Self { route, origin, asked, head: None, is_for_front, waits_since }
     }
 
-    /// Notes the head of the answer of a task with this version.
+    /// Records the head of a response from a task of this version.
     pub(crate) fn note_head<B>(&mut self, version: u64, response: &Response<B>) {
         self.head = Some((version, self.asked.reception(response)));
     }
 
-    /// Notes whether the client waits for the task to send more of its answer.
+    /// Records whether the client is waiting for the task to send more of its response.
     pub(crate) fn set_waiting(&mut self, is_waiting: bool) {
         self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
     }
@@ -88,11 +88,12 @@ impl Visit {
         Some((kind, Ending { outcome, client, version, at: Instant::now() }))
     }
 
-    /// `None` if the answer shows neither that its path works nor that it is broken.
+    /// Returns the request's outcome for the path history, or `None` if the response shows neither
+    /// that the path works nor that it is broken.
     fn ending(&self, status: StatusCode) -> Option<Ending> {
         let Origin::Client { client, .. } = self.origin else { return None };
         let (version, outcome) = match self.head {
-            // The request has reached no task.
+            // The request reached no task, so the 503 says nothing about its path.
             None if status == StatusCode::SERVICE_UNAVAILABLE => return None,
             None => {
                 (self.route.service.tasks().iter().map(|it| it.version).max()?, Outcome::Failed)

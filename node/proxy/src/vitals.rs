@@ -10,7 +10,7 @@ pub(crate) struct Vitals(Mutex<BTreeMap<u16, PortVitals>>);
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PortVitals {
-    /// The last answer to a request or to a check.
+    /// When the task last responded to a request or to a check.
     pub(crate) alive_at: Option<Instant>,
     /// When the oldest request since the task's last response was sent.
     pub(crate) unanswered_since: Option<Instant>,
@@ -29,12 +29,12 @@ impl Vitals {
         self.0.lock().get(&port).copied().unwrap_or_default()
     }
 
-    /// A request is being sent.
+    /// Records that a request is being sent to `port`.
     pub(crate) fn asked(&self, port: u16) {
         self.0.lock().entry(port).or_default().unanswered_since.get_or_insert_with(Instant::now);
     }
 
-    /// A request has got an answer, with whatever status.
+    /// Records that a request to `port` received a response, with any status.
     pub(crate) fn answered(&self, port: u16) {
         let answered = PortVitals { alive_at: Some(Instant::now()), ..PortVitals::default() };
         self.0.lock().insert(port, answered);

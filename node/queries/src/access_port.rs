@@ -6,8 +6,8 @@ use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use tokio::sync::watch;
 
-/// Waits for the expected state, because this manager's store may briefly lag behind that of the
-/// requester.
+/// Returns the state of the access port. It first waits briefly for the expected state, because
+/// this manager's store may lag behind the requester's.
 pub(crate) async fn check(
     mut reports: watch::Receiver<PortCheck>,
     question: CheckAccessPort,

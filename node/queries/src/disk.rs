@@ -1,4 +1,4 @@
-//! Measures what fills the disk of this node.
+//! Measures the disk usage of this node.
 
 use crate::storage::{Storage, StorageError, home_bytes};
 use shoal_engine::{ContainerInfo, EngineHandle, ListFilter, tree_bytes};
@@ -50,7 +50,7 @@ pub(crate) async fn measure(storage: &Storage) -> Result<NodeDisk, StorageError>
     Ok(NodeDisk { used_bytes, free_bytes, kinds, largest })
 }
 
-/// Adds up sizes, each with whether it is in use.
+/// Adds up the total and the unused bytes. Each item is a size, and whether that object is in use.
 fn share(kind: DiskKind, sizes: impl IntoIterator<Item = (u64, bool)>) -> DiskShare {
     let mut share = DiskShare { kind, bytes: 0, unused_bytes: 0 };
     for (bytes, in_use) in sizes {

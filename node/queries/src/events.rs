@@ -1,4 +1,4 @@
-//! Both ends of [`ReadEvents`].
+//! The client and server sides of [`ReadEvents`].
 
 use crate::json;
 use crate::questions::ReadEvents;

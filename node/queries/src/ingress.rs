@@ -14,13 +14,13 @@ use tokio::time::timeout;
 
 /// This node's proxy.
 pub trait OwnProxy: Send + Sync {
-    /// `None` if no proxy runs.
+    /// Returns the proxy's health, or `None` if no proxy is running.
     fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>>;
 
     /// Returns `None` if no proxy is running, or if it does not support this request.
     fn probe_routes(&self, question: ProbeRoutes) -> BoxFuture<'_, Option<RouteResponses>>;
 
-    /// Why the proxy does not serve as it should.
+    /// Returns why the proxy is not working as configured, if that is the case.
     fn problem(&self) -> Option<String>;
 
     /// The time since this daemon has started. The proxy may be older.
@@ -44,11 +44,11 @@ pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
     let firewall =
         shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);
     let health = timeout(PROXY_TIMEOUT, proxy.health()).await;
-    let silence = health.is_err().then(|| "the proxy is there, but does not answer".to_owned());
+    let silence = health.is_err().then(|| "the proxy is running, but does not respond".to_owned());
     IngressCheck { firewall, proxy: health.ok().flatten(), problem: silence.or(proxy.problem()) }
 }
 
-/// Whether each of the proxy's ports takes a connection at this address.
+/// Returns whether each of the proxy's two ports accepts a connection at this address.
 pub(crate) async fn connect(address: IpAddr) -> [bool; 2] {
     let [http, https] =
         PROXY_PORTS.map(|port| timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))));

@@ -38,7 +38,10 @@ pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, RpcError> {
 /// Reads an answer to `Resources`, unless it would take too much memory.
 pub(crate) fn read_resources<T: DeserializeOwned>(text: &str) -> Result<T, RpcError> {
     if text.len() > ANSWER_BYTES_MAX || text.matches(['[', '{']).count() > ANSWER_PARTS_MAX {
-        return Err(RpcError::new(ErrorCode::ResourceExhausted, "its answer is too large"));
+        return Err(RpcError::new(
+            ErrorCode::ResourceExhausted,
+            "the node's response is too large",
+        ));
     }
     read(text)
 }

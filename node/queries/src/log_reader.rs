@@ -58,8 +58,9 @@ impl LogReader {
         let kept = KeptLogs::new(&self.engine.options().data_root);
         let listed = shoal_spawn::spawn_blocking(move || kept.list()).await;
         let listed = listed.unwrap_or_else(|err| Err(std::io::Error::other(err)));
-        // A history that is broken must not hide the logs of the present containers.
-        let listed = listed.inspect_err(|err| tracing::warn!(%err, "failed to list the kept logs"));
+        // A failure to read the history must not hide the logs of the existing containers.
+        let listed =
+            listed.inspect_err(|err| tracing::warn!(%err, "failed to list the retained task logs"));
         let mut slots = BTreeMap::<_, Vec<_>>::new();
         for log in listed.unwrap_or_default() {
             if services.contains(&log.service_id)

@@ -1,5 +1,5 @@
-//! Both ends of [`ReadTaskLogs`]. After its request the caller may send lists of further tasks to
-//! follow. An empty list means that no more will come.
+//! The client and server sides of [`ReadTaskLogs`]. After its request the caller may send lists of
+//! further tasks to follow. An empty list means that no more will come.
 
 use crate::questions::ReadTaskLogs;
 use crate::task_logs::read;
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 /// Maximum number of queued lists of additional tasks to follow.
 const FURTHER_TASKS_WAITING_MAX: usize = 16;
 
-/// The lines of tasks that a node runs. An error is the last item.
+/// Streams the log lines of tasks on a node. An error ends the stream.
 ///
 /// With `follow` the node also streams later containers of these tasks, and the tasks received on
 /// `further`. Once that channel is closed, the stream ends when the running containers do.
@@ -32,7 +32,8 @@ pub fn task_logs(
     opening.try_flatten_stream().boxed()
 }
 
-/// Never returns, because dropping the sender would tell the node that the caller is gone.
+/// Sends the node each list of additional tasks to follow. This never returns, because dropping the
+/// sender would tell the node that the caller is gone.
 async fn send_further(mut sender: RpcSender, mut further: mpsc::Receiver<Vec<TaskId>>) {
     while let Some(tasks) = further.recv().await {
         if !tasks.is_empty() && sender.send(&tasks).await.is_err() {
@@ -40,7 +41,8 @@ async fn send_further(mut sender: RpcSender, mut further: mpsc::Receiver<Vec<Tas
         }
     }
     drop(further);
-    // A node that has sent everything stops listening, but its lines still have to be read.
+    // A failed send is only logged. A node that has sent everything stops listening, but its lines
+    // still have to be read.
     if let Err(err) = sender.send(&Vec::<TaskId>::new()).await {
         tracing::trace!(%err, "a node can't follow the logs of more tasks");
     }

@@ -39,7 +39,7 @@ async fn look(path: String, maker: Option<EngineHandle>) -> Option<(String, Path
     let looking = shoal_spawn::spawn_blocking(move || {
         let _turn = turn;
         if let Some(Err(err)) = maker.map(|engine| engine.make_bind_source(Path::new(&path))) {
-            tracing::warn!(err = %chain(&err), "failed to make the source of a bind");
+            tracing::warn!(err = %chain(&err), "failed to create the source path of a bind mount");
         }
         let report = report(Path::new(&path)).ok()?;
         Some((path, report))

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of volumes that one prune request may list.
 const PRUNED_VOLUMES_MAX: usize = 100;
 
-/// Containers go first, because that leaves their images unused.
+/// Prunes this node. Containers are removed first, so that their images become unused and can be
+/// removed too.
 pub(crate) async fn prune(
     storage: &Storage,
     request: PruneNode,
@@ -76,9 +77,9 @@ async fn removable(
     for name in BTreeSet::from_iter(names) {
         let volume = storage.engine.volume_inspect(&name).await?;
         let reason = if !volume.used_by.is_empty() {
-            "a container has it mounted: remove that first"
+            "a container has it mounted: remove the container first"
         } else if storage.needs().await?.volumes.contains(&name) {
-            "a service needs it: remove that first"
+            "a service needs it: remove the service first"
         } else if volume.is_elsewhere() {
             "its data is not on this node's disk: use `shoal volume rm` on the node"
         } else {

@@ -25,8 +25,8 @@ use std::time::Duration;
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 /// The deadline for work that visits every file of a node.
 const DISK_DEADLINE: Duration = Duration::from_mins(15);
-/// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of
-/// 3 s has failed.
+/// The deadline for a stream to start. It allows for a node behind a NAT, which is reached only
+/// after a connection attempt of 3 s has failed.
 const STREAM_DEADLINE: Duration = Duration::from_secs(5);
 /// The deadline for reading the audit log, which may have to wait for its writer and for other
 /// readers.
@@ -100,7 +100,8 @@ impl NodeQuery for ReadUsage {
 
     fn check(&self, text: Self::Frame) -> Result<Self::Answer, RpcError> {
         if text.len() > READING_BYTES_MAX {
-            let message = "its reading is larger than 1 MiB: run `shoal stats` on that node";
+            let message =
+                "the node's statistics are larger than 1 MiB: run `shoal stats` on that node";
             return Err(RpcError::new(ErrorCode::ResourceExhausted, message));
         }
         let mut reading: Reading = json::read(&text)?;
@@ -139,7 +140,8 @@ impl NodeQuery for ReadUsageHistory {
         json::write(&ResourcesRequest::Usage(self.query.clone()))
     }
 
-    /// [`usage::merge`] bounds the columns and the names.
+    /// No further limits are checked here, because [`usage::merge`] bounds the columns and the
+    /// names.
     fn check(&self, text: Self::Frame) -> Result<Self::Answer, RpcError> {
         json::read_resources(&text)
     }
@@ -172,13 +174,13 @@ impl NodeQuery for ReadRequestHistory {
         self.query.clone()
     }
 
-    /// [`requests::merge`] bounds the steps and the names.
+    /// Nothing is checked here, because [`requests::merge`] bounds the steps and the names.
     fn check(&self, share: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(share)
     }
 }
 
-/// Asks what fills a node's disk.
+/// Requests a breakdown of a node's disk usage.
 #[derive(Debug)]
 pub struct MeasureDisk;
 
@@ -278,7 +280,7 @@ impl NodeQuery for FindMissingPaths {
     }
 }
 
-/// Has a node list the backups in a repository, the oldest first.
+/// Asks a node to list the backups in a repository, oldest first.
 #[derive(Debug)]
 pub struct ListBackups(pub BackupQuery);
 
@@ -317,7 +319,7 @@ impl NodeQuery for ListBackups {
     }
 }
 
-/// Has a node read one file of a backup. The answer is a stream.
+/// Asks a node to read one file of a backup. The response is a stream.
 #[derive(Debug)]
 pub struct ReadBackupFile(pub FileQuery);
 
@@ -371,7 +373,8 @@ impl NodeQuery for ReadEvents {
         json::write(&self.0)
     }
 
-    /// `None` is a frame to skip, such as one that only a newer version knows.
+    /// Parses a frame. Returns `None` for a frame that must be skipped, such as one that only a
+    /// newer version understands.
     fn check(&self, text: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(events::Frame::parse(&text))
     }

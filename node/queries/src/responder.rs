@@ -186,7 +186,8 @@ impl Responder {
         stream.reply(&outcome).await
     }
 
-    /// Disk work that has started continues even if the future is dropped.
+    /// Handles a `Resources` request. Disk work that has started continues even if the future is
+    /// dropped.
     async fn resources(self, request: String) -> Result<String, RpcError> {
         let Self { storage, usage, .. } = self;
         let work = match json::read(&request)? {
@@ -236,7 +237,9 @@ async fn missing_paths(mut paths: Vec<String>) -> Result<Vec<String>, RpcError> 
         paths
     });
     let missing = tokio::time::timeout(PATHS_WAIT_MAX, looking).await.ok().and_then(Result::ok);
-    missing.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, "its file systems do not answer"))
+    missing.ok_or_else(|| {
+        RpcError::new(ErrorCode::Unavailable, "the node's file systems do not respond")
+    })
 }
 
 async fn refuse(mut stream: RpcStream) -> Result<(), StreamError> {
@@ -245,5 +248,5 @@ async fn refuse(mut stream: RpcStream) -> Result<(), StreamError> {
 }
 
 fn stopping() -> RpcError {
-    RpcError::new(ErrorCode::Unavailable, "its daemon is stopping: try again")
+    RpcError::new(ErrorCode::Unavailable, "the node's daemon is stopping: try again")
 }

@@ -1,4 +1,4 @@
-//! What measuring and pruning a node's disk have in common.
+//! Code that is shared by measuring and pruning a node's disk.
 
 use shoal_agent::images::Spread;
 use shoal_build::{BuildError, Builder};
@@ -15,7 +15,8 @@ use std::sync::Arc;
 pub struct Storage {
     pub engine: EngineHandle,
     pub builder: Arc<Builder>,
-    /// Knows what the cluster's services need. `None` outside of a cluster.
+    /// The source of information on what the cluster's services need. It is `None` outside of a
+    /// cluster.
     pub spread: Option<Spread>,
 }
 

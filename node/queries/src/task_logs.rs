@@ -14,8 +14,8 @@ use shoal_model::{TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
-/// The lines of the tasks' containers. Those of one task come in order, container after container.
-/// Without `follow`, all are ordered by time.
+/// Streams the log lines of the tasks' containers. Each task's lines come in order, one container
+/// after the other. Without `follow`, all lines are ordered by time.
 ///
 /// With `follow` the stream also includes later containers of these tasks, and the tasks received
 /// on `further`. Once that channel is closed, the stream ends when the running containers exit.
@@ -43,7 +43,7 @@ pub(crate) async fn read(
     Ok(by_time(logs, |line| line.as_ref().map_or(Timestamp(i64::MAX), |line| line.at)))
 }
 
-/// The containers of a task, also those that have ended, oldest first.
+/// Returns the containers of a task, including those that have exited, oldest first.
 async fn containers(
     engine: &EngineHandle,
     task_id: TaskId,
@@ -173,7 +173,7 @@ impl Follower {
     }
 }
 
-/// Starts of containers.
+/// Subscribes to container start events.
 async fn listen(
     engine: &EngineHandle,
 ) -> Result<BoxStream<'static, Result<Event, EngineError>>, RpcError> {

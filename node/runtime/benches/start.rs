@@ -1,5 +1,6 @@
-//! How long a container takes from "start it" to its first instruction, and to being gone again:
-//! this runtime beside `runc` and `crun`, one after the other in every round, on one bundle.
+//! Measures the time from a start request to a container's first instruction, and to its complete
+//! removal. In every round, this runtime, `runc` and `crun` run the same bundle one after the
+//! other.
 //!
 //! `cargo bench -p shoal-runtime --bench start` needs root, `runc` and `crun`. Arguments after
 //! `--`: `start [ROUNDS]` (the default) or `memory [CONTAINERS]`, which shows what idle shims hold.
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A static program of `code` alone.
+/// Returns a static ELF executable that contains only `code`.
 fn elf(code: &[u8]) -> Vec<u8> {
     const BASE: u64 = 0x40_0000;
     const HEADERS: u64 = 64 + 56;
@@ -180,8 +181,8 @@ impl Contender {
         }
     }
 
-    /// Runs the container once: nanoseconds to its first instruction, and until nothing of it is
-    /// left.
+    /// Runs the container once. Returns the nanoseconds until its first instruction, and until it
+    /// is completely removed.
     fn run(&self, runtime: &tokio::runtime::Runtime, dir: &Path) -> (u64, u64) {
         let stamp = match self {
             Self::Shoal { overlay: true } => dir.join("upper/t"),
@@ -237,7 +238,8 @@ fn starts(rounds: usize) {
     }
     for round in 0..WARM_UP_ROUNDS + rounds {
         for index in 0..rows.len() {
-            // Vary the order: the work that one leaves to the kernel's workers slows the next.
+            // Vary the order of the runtimes, because the work that one run leaves to kernel
+            // threads slows down the next run.
             let stride = [1, 3, 5, 7][round % 4];
             let at = (index * stride + round) % rows.len();
             let (contender, _, bundle, firsts, totals) = &mut rows[at];
@@ -292,7 +294,7 @@ fn memory(containers: usize) {
     });
 }
 
-/// One line of a process' memory account, KiB.
+/// Returns a field of `/proc/PID/smaps_rollup`, in KiB.
 fn held(pid: u32, field: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
     let mut fields = text.lines().filter_map(|line| line.split_once(':'));

@@ -241,7 +241,7 @@ impl Bundle {
         self.dir.join("shoal.json")
     }
 
-    /// How the container ended.
+    /// Path of the record of how the container ended.
     pub fn exit_path(&self) -> PathBuf {
         self.dir.join("exit.json")
     }
@@ -303,7 +303,8 @@ impl Bundle {
         read_json::<ExitRecord>(&self.exit_path()).ok()?.kills
     }
 
-    /// Parses only the namespaces. The shim reports a configuration that can't be read.
+    /// Whether the container gets its own PID namespace. Only the namespaces in the configuration
+    /// are parsed. If the configuration can't be read, reporting that is left to the shim.
     pub(crate) fn has_new_pid_namespace(&self) -> bool {
         #[derive(Deserialize)]
         struct Config {

@@ -69,7 +69,8 @@ pub const ALL: [Capability; CAPABILITIES.len()] = [
 
 /// Every capability that this process can grant. `--privileged` grants this set.
 ///
-/// The bounding set of the daemon may lack some, and asking for those would fail.
+/// The daemon's bounding set may lack some capabilities. They are omitted, because requesting them
+/// would fail.
 pub fn available() -> Vec<Capability> {
     ALL.into_iter()
         .zip(0u32..)
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn default_set_is_dockers_mask() {
-        // The CapEff that a container of dockerd shows.
+        // The expected mask is the `CapEff` of a container that dockerd has started.
         let caps = CapBits::from_oci(Some(&sets(DEFAULT)));
         assert_eq!(caps.effective, 0xa804_25fb);
         assert_eq!(caps.bounding, 0xa804_25fb);

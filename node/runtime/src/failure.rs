@@ -90,7 +90,7 @@ impl Failure {
         Self { stage, message: format!("{attempt}: {}", describe(errno)), errno: Some(errno) }
     }
 
-    /// The code that `docker run` ends with for this failure: 127 when the program (or a path that
+    /// Returns the exit code of `docker run` for this failure: 127 when the program (or a path that
     /// it needs) does not exist, 126 when it can't be executed, 128 for everything else.
     pub fn exit_code(&self) -> i32 {
         match (self.stage, self.errno) {
@@ -120,7 +120,7 @@ pub(crate) fn describe(errno: i32) -> String {
     let text = nix::errno::Errno::from_raw(errno).desc();
     let mut chars = text.chars();
     match chars.next() {
-        // Words such as "I/O error" keep their capital.
+        // Only an ordinary word is lowercased. A text such as "I/O error" keeps its capital letter.
         Some(first) if chars.as_str().starts_with(|c: char| c.is_ascii_lowercase()) => {
             first.to_lowercase().chain(chars).collect()
         }

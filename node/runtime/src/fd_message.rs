@@ -47,7 +47,8 @@ impl FdMessage {
     }
 }
 
-/// Starts `command` in a new session and leaves it running. It must call [`receive`]. Blocks.
+/// Starts `command` in a new session and leaves it running. The child process must call
+/// [`receive`]. This call blocks.
 ///
 /// # Errors
 /// When it can't be started, or exits early.
@@ -93,7 +94,8 @@ pub unsafe fn receive() -> io::Result<Vec<FdMessage>> {
         let ((numbers, length), after) =
             plain::decode_prefix::<(Vec<RawFd>, usize)>(rest).map_err(io::Error::other)?;
         let (bytes, after) = after.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
-        // SAFETY: `send` left each of these descriptors open for us, and names it once.
+        // SAFETY: `send` left each of these descriptors open for this process, and lists each only
+        // once.
         let fds = numbers.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }).collect();
         fd_messages.push(FdMessage { bytes: bytes.to_vec(), fds });
         rest = after;

@@ -1,4 +1,4 @@
-//! The users and groups of a remapped container, as ids of the host.
+//! Maps the user and group ids of a container with user namespace remapping to host ids.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRanges(pub Vec<(u32, u32)>);
 
-/// The ids of a user namespace.
+/// The user and group id mappings of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdMap {
     pub users: IdRanges,
@@ -15,7 +15,7 @@ pub struct IdMap {
 }
 
 impl IdRanges {
-    /// Each range as first id in the container, first id on the host, and count.
+    /// Returns each range as a tuple: first id in the container, first id on the host, and count.
     fn rows(&self) -> impl Iterator<Item = (u32, u32, u32)> {
         self.0.iter().scan(0u32, |next, &(host, count)| {
             Some((std::mem::replace(next, next.checked_add(count)?), host, count))

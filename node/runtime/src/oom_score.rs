@@ -1,7 +1,7 @@
 //! The scores by which the kernel chooses a process to kill when memory runs out.
 //!
 //! The kernel adds a process's share of the machine's memory, in thousandths, to its score, and
-//! kills the one with the highest sum. Children inherit the score.
+//! kills the process with the highest sum. Children inherit the score.
 
 use shoal_model::task::priority::Priority;
 use std::{fs, io};
@@ -47,8 +47,8 @@ pub fn read(pid: i32) -> Option<i32> {
     fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).ok()?.trim().parse().ok()
 }
 
-/// The `oom_score` of process `pid`: its share of memory plus its adjustment, by which the kernel
-/// compares it with others.
+/// Returns the `oom_score` of process `pid`: its share of memory plus its adjustment. The kernel
+/// compares processes by this value.
 pub(crate) fn sum(pid: i32) -> Option<u32> {
     fs::read_to_string(format!("/proc/{pid}/oom_score")).ok()?.trim().parse().ok()
 }

@@ -19,7 +19,7 @@ use shoal_model::codec::{CodecError, plain};
 /// The first byte of a frame. A shim rejects any other version, with a response in this version.
 pub(crate) const PROTOCOL_VERSION: u8 = 1;
 
-/// Maximum bytes of one frame: 4 MiB. An exec's environment is the largest thing that travels.
+/// The maximum size of one frame: 4 MiB. The largest payload is an exec's environment.
 pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of one data frame after `Attach`: 64 KiB.
@@ -72,7 +72,7 @@ pub(crate) enum Request {
     Update {
         resources: String,
     },
-    /// Removes the cgroups and run files; the shim ends after its answer.
+    /// Removes the cgroups and the runtime files. The shim exits after it has responded.
     Delete {
         force: bool,
     },
@@ -109,7 +109,8 @@ pub(crate) struct ExecDescription {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Response {
     Done,
-    /// The container exists and waits for `Start`; also the answer to `Status`.
+    /// The container's status. It is sent once the container is created and waiting for `Start`,
+    /// and in response to `Status`.
     Status(ShimStatus),
     Failed(Failure),
     Refused(Refusal),
@@ -157,11 +158,11 @@ pub(crate) enum RefusalKind {
     Invalid,
     /// This host lacks a required feature, or the shim does not know the request.
     Unsupported,
-    /// The kernel refused.
+    /// The kernel rejected the operation.
     Kernel,
 }
 
-/// `value` as one frame.
+/// Encodes `value` as one frame.
 pub(crate) fn frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     bytes.push(PROTOCOL_VERSION);
@@ -171,7 +172,7 @@ pub(crate) fn frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(bytes)
 }
 
-/// Why bytes on a connection are not a frame.
+/// An error in decoding a frame from a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("a frame of {length} bytes is over the limit of {FRAME_BYTES_MAX}")]
@@ -211,7 +212,8 @@ pub(crate) fn data_header(kind: u8, length: usize) -> [u8; DATA_HEADER_BYTES] {
     [kind, a, b, c, d]
 }
 
-/// Where the next data frame of `bytes` ends, and its kind; `None` while it is incomplete.
+/// Returns the kind and the end offset of the next data frame in `bytes`, or `None` if that frame
+/// is incomplete.
 pub(crate) fn data_frame(bytes: &[u8]) -> Result<Option<(u8, usize)>, FrameError> {
     let Some(&[kind, a, b, c, d]) = bytes.first_chunk::<DATA_HEADER_BYTES>() else {
         return Ok(None);

@@ -82,8 +82,8 @@ pub fn process(args: Vec<String>) -> Process {
         .set_cwd("/".into())
         .set_capabilities(Some(capabilities::sets(capabilities::DEFAULT)))
         .set_rlimits(None)
-        // Absent, not false: some runtimes load the filter too late when they see an explicit
-        // false.
+        // The field is omitted instead of set to false, because some runtimes load the seccomp
+        // filter too late when it is explicitly false.
         .set_no_new_privileges(None)
         .set_oom_score_adj(Some(0));
     process
@@ -172,7 +172,7 @@ pub fn device_rules() -> Vec<LinuxDeviceCgroup> {
     ]
 }
 
-/// One device rule; `None` stands for any number.
+/// Creates one device rule. `None` matches any device number.
 pub fn device_rule(
     allow: bool,
     typ: LinuxDeviceType,

@@ -18,15 +18,15 @@ pub struct Stats {
 pub struct CpuStats {
     /// The total CPU time in nanoseconds.
     pub usage_ns: u64,
-    /// In user mode, nanoseconds.
+    /// The CPU time in user mode, in nanoseconds.
     pub user_ns: u64,
-    /// In the kernel, nanoseconds.
+    /// The CPU time in kernel mode, in nanoseconds.
     pub system_ns: u64,
-    /// Quota periods that passed.
+    /// The number of CPU quota periods that have elapsed.
     pub periods: u64,
     /// Quota periods in which the quota was used up.
     pub throttled_periods: u64,
-    /// Time spent waiting for the next period, nanoseconds.
+    /// The time spent throttled, waiting for the next quota period, in nanoseconds.
     pub throttled_ns: u64,
 }
 

@@ -116,13 +116,13 @@ impl AsyncWrite for StreamFd {
 }
 
 fn read(fd: RawFd, buffer: &mut [std::mem::MaybeUninit<u8>]) -> io::Result<usize> {
-    // SAFETY: the pointer and the length are those of one slice.
+    // SAFETY: the pointer and the length come from the same slice.
     let count = unsafe { libc::read(fd, buffer.as_mut_ptr().cast(), buffer.len()) };
     Ok(Errno::result(count)? as usize)
 }
 
 fn write(fd: RawFd, data: &[u8]) -> io::Result<usize> {
-    // SAFETY: the pointer and the length are those of one slice.
+    // SAFETY: the pointer and the length come from the same slice.
     let count = unsafe { libc::write(fd, data.as_ptr().cast(), data.len()) };
     Ok(Errno::result(count)? as usize)
 }

@@ -19,11 +19,11 @@ pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
              nodes",
         ),
         Some(local) if !local.is_on_disk => {
-            failed("is on a device or with a plugin, and not in the data root")
+            failed("is stored on a device or by a volume plugin, not in the data root")
         }
         Some(local) if !local.is_readable => failed("can't be read"),
         Some(_) if is_renamed && !context.engine.volume_runs(name).is_empty() => {
-            failed("is in use by a container; stop that first")
+            failed("is in use by a container; stop the container first")
         }
         Some(_) => Ok(()),
     }
@@ -49,7 +49,7 @@ pub(crate) async fn copy_directory(
         let last = mirror.pass(Pass::Last, &limits).map_err(VolumeError::disk("copy", &from))?;
         if last.sent_bytes > 0 || last.entries != first.entries {
             let text = format!(
-                "`{}` has changed while it was copied; stop the program that writes there",
+                "`{}` changed while it was being copied; stop the program that writes to it",
                 from.display()
             );
             return Err(VolumeError::Failed(text));
@@ -71,9 +71,9 @@ fn check_directory(given: &Path, data_root: &Path) -> Result<std::path::PathBuf>
     {
         "contains this node's own volumes"
     } else if names.is_empty() {
-        "is empty; `shoal volume reset` gives a task an empty volume"
+        "is empty; to give a task an empty volume, use `shoal volume reset`"
     } else if names.iter().all(|name| name == "_data" || name == "opts.json") {
-        "is the directory of a Docker volume; its files are in `_data` there"
+        "is the directory of a Docker volume; the volume's files are in its subdirectory `_data`"
     } else {
         return Ok(directory);
     };

@@ -30,7 +30,7 @@ pub(crate) const TAG: &str = "shoal-volume";
 pub(crate) const NAME: &str = "volume";
 pub(crate) const ID: &str = "volume-id";
 /// How long a node waits before it creates a repository, so that the node that was previously
-/// allowed to create it has been told to stop.
+/// allowed to create it has time to learn that it no longer may.
 const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node checks whether another node has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
@@ -43,8 +43,8 @@ pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Res
     let mut seat = context.rounds.join(id, volume, others);
     let (policy, restic) = open_own(context, &order)?;
     restic.keep_out_of(context.data_root()).await?;
-    // The repository is opened, and its locks are awaited, before the capture. A failure here then
-    // has not paused any task or used any disk space.
+    // Open the repository and wait for its locks before capturing the volume, so that a failure
+    // here pauses no task and uses no disk space.
     let begun = prepare(context, &restic).await?;
     restic.await_locks().await?;
     let id_tag = format!("{ID}={}", volume.id);
@@ -175,19 +175,25 @@ async fn upload(
 /// Removes the copies of volumes that an earlier daemon has left. Blocks.
 pub(crate) fn clear_scratch(data_root: &Path) {
     for entry in std::fs::read_dir(data_root.join(SCRATCH)).into_iter().flatten().flatten() {
-        // A backup that has begun meanwhile holds this lock, and has emptied the directory itself.
+        // Skip a directory that is locked. It belongs to a backup that has started in the meantime,
+        // and that backup has already emptied it.
         let lock = std::fs::File::open(entry.path()).ok().filter(|dir| dir.try_lock().is_ok());
         if lock.is_some()
             && let Err(err) = capture::clear(&entry.path())
         {
-            tracing::warn!(path = %entry.path().display(), %err, "failed to remove the copy for a backup");
+            tracing::warn!(path = %entry.path().display(), %err, "failed to remove the temporary \
+                 copy that was made for a backup");
         }
     }
 }
 
 pub(crate) fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Restic> {
-    let missing =
-        || VolumeError::Unavailable(format!("secret `{}` has not arrived", repository.secret));
+    let missing = || {
+        VolumeError::Unavailable(format!(
+            "the node has not received secret `{}`",
+            repository.secret
+        ))
+    };
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
 }
 

@@ -29,14 +29,15 @@ const DATA: &str = "data";
 const EARLY_PASSES_MAX: u32 = 6;
 /// The maximum number of freeze attempts. A freeze is interrupted if a container stops or crashes.
 const FREEZES_MAX: u32 = 3;
-/// A copy must leave a twentieth of the disk free, but never more than this.
+/// The upper bound of the disk space that a copy must leave free. Below this bound, the reserve is
+/// a twentieth of the disk.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(50);
 /// Links on a mount with this flag can be read, but not followed.
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);
 
-const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 0`, or give the volume snapshots with \
-                              `shoal volume update --snapshots` or a data root on btrfs";
+const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 0`, or enable \
+     snapshots for the volume (with `shoal volume update --snapshots`, or a data root on btrfs)";
 
 /// Why a [`Capture`] failed. The volume is unchanged, and its containers are running.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +55,8 @@ pub(crate) enum CaptureError {
     )]
     NoSpace { name: String, reason: String },
     #[error(
-        "the backup of volume `{0}` was cancelled, because its tasks need the disk space that its \
-         snapshot uses: free some space, or raise `--size`"
+        "the backup of volume `{0}` was cancelled, because the backup's snapshot uses disk space \
+         that the volume's tasks need: free some space, or raise `--size`"
     )]
     SnapshotInTheWay(String),
     #[error("failed to freeze the containers of volume `{name}`")]
@@ -87,11 +88,11 @@ pub(crate) struct Request {
     pub(crate) pause_max: Duration,
 }
 
-/// The answers to some [`Request`]s.
+/// The results of a batch of capture [`Request`]s.
 pub(crate) struct Captures {
     /// The result for each volume, in the order of the requests.
     pub(crate) each: Vec<Result<Capture, SharedError>>,
-    /// Why the volumes that allow a freeze could not be captured together, if they were not.
+    /// Set if the volumes that allow a freeze could not be captured together. Contains the reason.
     pub(crate) split: Option<String>,
 }
 
@@ -109,7 +110,7 @@ pub(crate) struct Capture {
     scratch: Arc<Scratch>,
 }
 
-/// How the files are kept from changing.
+/// The method by which a capture keeps its files from changing.
 enum Way {
     /// The files are not kept from changing. The path is that of the volume's live data.
     Live(PathBuf),
@@ -158,7 +159,8 @@ pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Capture
     Captures { each, split: split.or(failure) }
 }
 
-/// Returns how long each volume was paused, and the reason if they were not captured together.
+/// Brings the captures to a consistent state. Returns how long each volume was paused, and the
+/// reason if the volumes could not be captured together.
 async fn settle(
     engine: &EngineHandle,
     captures: &[&Capture],
@@ -236,8 +238,8 @@ impl Capture {
         matches!(self.way, Way::Live(_))
     }
 
-    /// Returns only if the disk fills up while the copy or the snapshot exists. The volume's tasks
-    /// then have priority for the space.
+    /// Waits until the disk runs low on space while the copy or the snapshot exists, and returns
+    /// the error to abort with. The volume's tasks have priority for the space.
     pub(crate) async fn crowded(&self) -> CaptureError {
         loop {
             tokio::time::sleep(SPACE_WATCH_PERIOD).await;
@@ -261,7 +263,8 @@ impl Capture {
         }
     }
 
-    /// Like dropping it, but returns when the space is free again.
+    /// Removes the captured files, as dropping the capture does, but waits until their space is
+    /// free again.
     pub(crate) async fn remove(self) {
         let leavings = self.scratch.take();
         let way = self.way;
@@ -270,7 +273,10 @@ impl Capture {
             if let Way::Snapshot { store, .. } = way
                 && let Err(err) = store.reclaim()
             {
-                tracing::debug!(err = chain(&err), "the space of a snapshot is freed later");
+                tracing::debug!(
+                    err = chain(&err),
+                    "failed to reclaim a snapshot's disk space now; it will be freed later"
+                );
             }
         };
         // If the daemon is stopping, its next start cleans up.
@@ -331,13 +337,15 @@ impl Capture {
         Ok(self)
     }
 
-    /// Returns the space that must stay free.
+    /// Checks that the disk has enough space for a copy of `data`. Returns the number of bytes that
+    /// must stay free.
     async fn check_space(&self, data: &Path) -> Result<u64, CaptureError> {
         let size = shoal_engine::tree_bytes(data.to_owned()).await?;
         let path = self.path.clone();
         let Space { free_bytes, total_bytes, may_share } =
             self.blocking(move || Space::of(&path)).await?;
-        // A disk that is nearly full already can still spare a little for a small volume.
+        // The reserve is at most 90% of the free space, so that a small volume can still be copied
+        // on a nearly full disk.
         let reserve = (total_bytes / 20).min(RESERVE_BYTES_MAX).min(free_bytes / 10 * 9);
         let space = free_bytes - reserve;
         // The size is not checked if reflinks may work, because they use no disk space. If they
@@ -345,7 +353,8 @@ impl Capture {
         if size > space && !may_share {
             let size = size.div_ceil(1 << 20);
             let space = space >> 20;
-            return Err(self.no_space(format!("it needs {size} MiB and {space} MiB can be spared")));
+            return Err(self
+                .no_space(format!("the copy needs {size} MiB and only {space} MiB is available")));
         }
         Ok(reserve)
     }
@@ -379,7 +388,7 @@ impl Capture {
         }
     }
 
-    /// `None`: the volume can't have snapshots.
+    /// Takes a snapshot of the volume. Returns `None` if the volume does not support snapshots.
     async fn snapshot(&self, home: &Path) -> Result<Option<Snapshot>, CaptureError> {
         let home = home.to_owned();
         Ok(self.blocking(move || Ok(Snapshot::take(&home))).await??)
@@ -474,7 +483,7 @@ impl Drop for Leavings {
     }
 }
 
-/// The file system that has the copy.
+/// The disk space of the file system that contains the copy.
 struct Space {
     free_bytes: u64,
     total_bytes: u64,

@@ -44,13 +44,13 @@ const BLOCK_BYTES: usize = 512;
 /// Maximum size of the cluster state, which is verified in memory.
 const STATE_BYTES_MAX: u64 = 2 << 30;
 
-/// A sealed state with its key.
+/// The cluster's encrypted state, with its key.
 pub struct SealedState {
     pub key: UnlockKey,
     pub bytes: Vec<u8>,
 }
 
-/// What goes into a backup.
+/// The contents of a cluster backup.
 pub struct Contents {
     pub state: SealedState,
     pub at: Timestamp,
@@ -60,7 +60,7 @@ pub struct Contents {
     pub warning: Option<String>,
 }
 
-/// The cluster whose backups are made or checked.
+/// The parameters for creating or checking a cluster's backups.
 #[derive(Clone, Copy)]
 pub struct Order<'a> {
     pub cluster: &'a Cluster,
@@ -174,10 +174,11 @@ impl Found {
                     "repository `{location}` has {why}: see `restic snapshots`"
                 ))
             };
-            let snapshot = fitting.pop().ok_or_else(|| refused("no such backup of a cluster"))?;
+            let snapshot = fitting.pop().ok_or_else(|| refused("no matching cluster backup"))?;
             if fitting.iter().any(|other| start.is_some() || other.tag(ID) != snapshot.tag(ID)) {
                 return Err(refused(
-                    "backups of several clusters, or several that fit, so `--snapshot` must name one",
+                    "backups of several clusters, or several matching backups; choose one with \
+                     `--snapshot`",
                 ));
             }
             if start.is_none() {
@@ -187,7 +188,7 @@ impl Found {
         })
     }
 
-    /// Reads the state.
+    /// Reads the cluster's state from this backup.
     pub fn state(&self) -> BoxFuture<'_, Result<SealedState>> {
         Box::pin(
             self.restic.read(&self.snapshot, FILE, async |mut file| read_state(&mut file).await),

@@ -91,7 +91,7 @@ async fn run(
 ) -> Result<()> {
     let Some(command) = command else { return Ok(()) };
     let failed = |why: String| {
-        tracing::warn!(volume, when, quote = why, "the command of a backup has failed");
+        tracing::warn!(volume, when, quote = why, "a backup's command has failed");
         VolumeError::Failed(format!("the command {when} the backup has failed: {why}"))
     };
     let mut tasks = Vec::new();

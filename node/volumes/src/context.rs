@@ -27,7 +27,7 @@ pub(crate) const REASON_CHARS_MAX: usize = 500;
 /// The reports about all volumes of this node.
 pub(crate) type Reports = watch::Sender<BTreeMap<VolumeId, Noted>>;
 
-/// A report whose [`VolumeReport::copy_age`] is recomputed each time it is sent.
+/// A volume's report. Its [`VolumeReport::copy_age`] is recomputed each time the report is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Noted {
     pub(crate) report: VolumeReport,
@@ -133,7 +133,7 @@ impl Context {
         self.report(|report| report.held.as_mut().map_or((), change));
     }
 
-    /// Returns the volume that an operation stages on its target node.
+    /// Describes the volume that `operation` stages on its target node.
     pub fn stage_of(&self, operation: OperationId) -> VolumeStage {
         let volume = self.volume();
         VolumeStage {

@@ -1,4 +1,4 @@
-//! Why work on a volume has failed.
+//! Errors of volume jobs.
 
 use shoal_engine::EngineError;
 use shoal_transport::{StreamError, TransportError};
@@ -22,7 +22,7 @@ pub enum VolumeError {
     },
     #[error(transparent)]
     Connect(#[from] TransportError),
-    #[error("the stream to the other node broke")]
+    #[error("the stream to the other node was interrupted")]
     Stream(#[from] StreamError),
     /// A possibly temporary failure, with a message for the user.
     #[error("{0}")]
@@ -44,15 +44,16 @@ impl VolumeError {
         }
     }
 
-    /// The primary node does not have the data.
+    /// Returns the error for a volume whose data is missing on its primary node.
     pub(crate) fn missing(volume: &str) -> Self {
         Self::Failed(format!(
-            "the data of volume `{volume}` is missing on its node; use `shoal volume restore {volume}`, or \
-             `shoal volume reset {volume}` for an empty one"
+            "the data of volume `{volume}` is missing on its node; restore it with `shoal volume \
+             restore {volume}`, or start with an empty volume with `shoal volume reset {volume}`"
         ))
     }
 
-    /// The task or the thread that did the work is gone.
+    /// Returns the error for work whose async task or thread has ended because the daemon is
+    /// stopping.
     pub(crate) fn stopping() -> Self {
         Self::Unavailable("the daemon is stopping".to_owned())
     }

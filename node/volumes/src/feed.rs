@@ -21,13 +21,15 @@ const READ_AGAIN_PAUSE: Duration = Duration::from_secs(2);
 /// different from an empty list.
 pub(crate) type Orders = Option<Arc<Received>>;
 
-/// Orders, and the number of the stream that brought them.
+/// A set of volume orders from the leader, with the sequence number of the stream on which they
+/// arrived.
 pub(crate) struct Received {
     pub(crate) stream: u64,
     pub(crate) volumes: Vec<VolumeOrder>,
 }
 
-/// This node's end of the feed. Without a leader the last orders stay in force.
+/// This node's end of the volume order stream. While there is no leader, the last orders stay in
+/// force.
 pub(crate) struct VolumeFeed {
     pub(crate) engine: EngineHandle,
     pub(crate) orders: watch::Sender<Orders>,

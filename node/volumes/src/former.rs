@@ -54,7 +54,8 @@ async fn await_removal(context: &Context, epoch: u64) -> Result<()> {
     Ok(())
 }
 
-/// `name` is the local volume that has the data of `epoch`, if there is any.
+/// Reports that the data of `epoch` was retained as the local volume `name`. `None` means that
+/// there is no such data.
 fn report_aside(context: &Context, epoch: u64, name: Option<String>) {
     context.report(|report| {
         report.former.retain(|(other, _)| *other != epoch);
@@ -98,8 +99,8 @@ async fn set_aside(
     marker: GenerationMarker,
 ) -> Result<Option<String>> {
     let volume = context.volume();
-    // The leader may have switched the volume to this data, and another operation may have replaced
-    // it before this node had put it in place. It is then still staged.
+    // The former data may still be staged: the leader may have switched the volume to it, and
+    // another operation may have replaced it before this node activated it.
     let staged = context.engine.volume_staged().await?;
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.marker == Some(marker)) {
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));

@@ -34,7 +34,7 @@ const SIZE_STEP_DIVISOR: u64 = 20;
 /// How often a primary node checks again for missing data, such as an image that failed to mount.
 const MISSING_PERIOD: Duration = Duration::from_secs(30);
 
-/// Puts the staged data of this epoch in place, if there is any.
+/// Activates the staged data of this epoch, if there is any.
 async fn try_activate(context: &Context) -> Result<()> {
     let volume = context.volume();
     if let Some(operation) =
@@ -51,7 +51,7 @@ async fn try_activate(context: &Context) -> Result<()> {
         context.engine.volume_activate(staged.operation).await?;
         let volume = context.volume().name;
         let epoch = context.marker.epoch;
-        tracing::info!(volume, epoch, "a volume has new data");
+        tracing::info!(volume, epoch, "activated a volume's new data");
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ pub(crate) async fn hold(context: &Context, holdings: &Holdings) {
     }
 }
 
-/// Ends when the user has removed the volume.
+/// Waits until the user has removed the local volume.
 async fn lost(context: &Context, mut changed: BoxFuture<'static, ()>) {
     let name = context.volume().name;
     loop {
@@ -188,7 +188,8 @@ async fn go_without_data(context: &Context) {
     }
 }
 
-/// Gives a new volume its layout before its first task starts.
+/// Stages an empty volume, so that a new volume has its configured layout before its first task
+/// starts.
 async fn stage_empty(context: &Context, operation: OperationId, step: Step) -> Result<()> {
     context.stage(operation).await?;
     if step == Step::Finishing {

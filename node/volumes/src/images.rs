@@ -75,7 +75,7 @@ pub(crate) fn enlarge(
         grown = store.grow_further(size_bytes);
     }
     if let Err(err) = grown {
-        tracing::debug!(err = chain(&err), "an image can't grow");
+        tracing::debug!(err = chain(&err), "failed to grow a volume's disk image");
     }
     let missing_bytes = store.missing_bytes(size_bytes)?;
     Ok((missing_bytes > 0).then_some(Shortage::TooSmall { missing_bytes }))

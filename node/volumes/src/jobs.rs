@@ -34,7 +34,7 @@ impl Retries {
     pub(crate) async fn after(&mut self, volume: &str, err: &VolumeError) {
         let text = chain(err);
         if text != self.last_text {
-            tracing::info!(volume, quote = text, "work on a volume has to wait");
+            tracing::info!(volume, quote = text, "a volume operation can't proceed yet; retrying");
         }
         self.last_text = text;
         tokio::time::sleep(self.backoff.next_pause()).await;
@@ -61,7 +61,8 @@ impl Context {
             };
             let changed = async { orders.wait_for(|order| wanted(order) != key).await.is_ok() };
             tokio::select! {
-                // A job takes no further step once its order is out of date.
+                // Check for a changed order first, so that a job never makes progress on an
+                // outdated order.
                 biased;
                 goes_on = changed => if !goes_on { return },
                 () = working => {}
@@ -103,14 +104,14 @@ impl Context {
         self.report_progress(operation, Progress::Failed(chain(err)));
     }
 
-    /// The staged volume of an operation, which is empty at first.
+    /// Returns the staged volume of an operation. A new staged volume is empty.
     pub(crate) async fn stage(&self, operation: OperationId) -> Result<StagedVolume> {
         self.unstage_rivals(operation).await?;
         Ok(self.engine.volume_stage(self.stage_of(operation)).await?)
     }
 
-    /// Removes what cancelled operations have staged for the next epoch, so that it can't be
-    /// activated by mistake.
+    /// Removes the data that cancelled operations have staged for the next epoch, so that it can't
+    /// be activated by mistake.
     pub(crate) async fn unstage_rivals(&self, operation: OperationId) -> Result<()> {
         let marker = Some(self.stage_of(operation).marker);
         for staged in self.engine.volume_staged().await? {
@@ -128,7 +129,8 @@ impl Context {
         match self.engine.volume_runs(&name).iter().find(|run| !run.is_task) {
             None => Ok(()),
             Some(run) => Err(VolumeError::Failed(format!(
-                "container `{}`, which is not a task, runs on volume `{name}`; stop it first",
+                "volume `{name}` is in use by container `{}`, which is not a task; stop the \
+                 container first",
                 run.container.short()
             ))),
         }

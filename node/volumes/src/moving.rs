@@ -43,7 +43,8 @@ const EARLY_PASSES_MAX: u32 = 8;
 /// If a snapshot pass takes no longer than this, another early pass would gain nothing.
 const SETTLED_PASS: Duration = Duration::from_millis(200);
 
-/// The time between two offers while the primary node waits for the leader.
+/// The interval at which the primary node offers further passes to the target while it waits for
+/// the leader.
 const OFFER_PERIOD: Duration = Duration::from_secs(2);
 
 /// An operation fails after this many consecutive passes with file errors.
@@ -237,7 +238,8 @@ struct Sending<'a> {
     outgoing: Option<&'a Outgoing>,
     /// How long the last pass with a snapshot took.
     previous_time: Option<Duration>,
-    /// The target was told that the tasks may stop.
+    /// Whether the target has been notified that further early passes would gain nothing, so that
+    /// the tasks may be stopped.
     is_settled: bool,
 }
 
@@ -267,7 +269,7 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// Returns whether another early pass would gain little.
+    /// Runs one pass of the move. Returns whether another early pass would gain little.
     async fn pass(&mut self, pass: Pass, data: PathBuf) -> Result<bool> {
         if let Some(outgoing) = self.outgoing {
             let has_begun = !outgoing.is_empty().await?;
@@ -297,14 +299,15 @@ impl Sending<'_> {
         tracing::info!(
             volume = self.context.volume().name,
             why,
-            "a move sends files instead of snapshots"
+            "moving a volume file by file instead of with snapshots"
         );
         self.passes = 0;
         Ok(())
     }
 
-    /// Each pass transfers what was written during the previous pass, so the move has converged
-    /// once the passes stop getting shorter.
+    /// Sends one snapshot, and returns whether the move has converged. Each pass transfers what was
+    /// written during the previous pass, so the move has converged once the passes stop getting
+    /// shorter.
     async fn send_snapshot(&mut self, outgoing: &Outgoing, pass: Pass) -> Result<bool> {
         let began = Instant::now();
         let offer = if pass == Pass::Last { Offer::LastSnapshot } else { Offer::EarlySnapshot };
@@ -323,7 +326,8 @@ impl Sending<'_> {
         }
     }
 
-    /// Makes an offer to another node. Returns the stream if a pass follows.
+    /// Opens a stream to the target node and sends `offer`. Returns the stream if the target
+    /// accepts a pass.
     async fn open(&self, offer: Offer) -> Result<Option<RpcStream>> {
         let mut stream = self.context.open(self.target, Method::VolumeFiles).await?;
         stream.send(&(self.operation, offer)).await?;
@@ -339,8 +343,10 @@ impl Sending<'_> {
         let name = self.context.volume().name;
         let local = engine.volume_local(&name).await?.ok_or_else(|| VolumeError::missing(&name))?;
         if !local.is_on_disk {
-            let reason =
-                format!("volume `{name}` is on a device or with a plugin, which can't move");
+            let reason = format!(
+                "volume `{name}` can't be moved, because it is stored on a device or by a \
+                     volume plugin"
+            );
             return Err(VolumeError::Failed(reason));
         }
         engine.volume_marker(&name, self.context.marker).await?;
@@ -361,7 +367,7 @@ impl Sending<'_> {
         }
     }
 
-    /// Returns the summary of the pass, or `None` if no pass was run.
+    /// Runs a pass that sends files. Returns its summary, or `None` if no pass was run.
     async fn send_files(&self, pass: Pass, data: PathBuf) -> Result<Option<Summary>> {
         let context = self.context;
         let operation = self.operation;
@@ -393,8 +399,8 @@ impl Sending<'_> {
     }
 }
 
-/// `refusal` is the error from an earlier failure to receive a snapshot. Once it is set, the target
-/// accepts only files.
+/// Serves one stream from the primary node. `refusal` is the error from an earlier failure to
+/// receive a snapshot. Once it is set, the target accepts only files.
 async fn serve(
     context: &Context,
     operation: OperationId,
@@ -408,7 +414,7 @@ async fn serve(
         accept(context, operation, offer).await
     } else {
         Err(VolumeError::Unavailable(
-            "the target has different instructions from the leader".to_owned(),
+            "the source and the target node are working on different volume operations".to_owned(),
         ))
     };
     let Ok(Some(mut staged)) = accepted else {
@@ -435,7 +441,7 @@ async fn serve(
     let was_last = matches!(Pipe::run(stream, work).await?, Pass::Last);
     if was_last != (offer == Offer::Last) {
         return Err(VolumeError::Failed(
-            "the primary node sent a different pass than announced".to_owned(),
+            "the primary node sent a different transfer pass than it announced".to_owned(),
         ));
     }
     conclude(context, operation, offer).await
@@ -458,7 +464,7 @@ async fn serve_snapshot(
         Err(err @ VolumeError::Stream(_)) => return Err(err),
         // The primary node learns of this failure in the answer to its next offer.
         Err(err) => {
-            *refusal = Some(format!("the target can't receive a snapshot: {}", chain(&err)))
+            *refusal = Some(format!("the target node can't receive a snapshot: {}", chain(&err)))
         }
     }
     Ok(stream.finish().await?)
@@ -471,7 +477,7 @@ async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Opti
         let agreed = tokio::time::timeout(ORDER_LAG_MAX, context.until(is_finishing)).await;
         let lagging = |_| {
             VolumeError::Unavailable(
-                "the target has outdated instructions from the leader".to_owned(),
+                "the target node has outdated instructions from the leader".to_owned(),
             )
         };
         agreed.map_err(lagging)?;
@@ -481,8 +487,9 @@ async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Opti
         Offer::Last | Offer::LastSnapshot if staged.is_sealed => {
             context.report_progress(id, Progress::Finished)
         }
-        // An early pass for sealed data means that the cluster was restored from a backup. The
-        // tasks may have run since the data was sealed.
+        // Sealed data is complete, so an offer of an early pass for it means that the cluster was
+        // restored from a backup. The move fails, because the tasks may have run since the data was
+        // sealed.
         Offer::Early | Offer::EarlySnapshot | Offer::Settled if staged.is_sealed => {
             return Err(VolumeError::Failed("the cluster was restored during the move".to_owned()));
         }

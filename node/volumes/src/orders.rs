@@ -1,4 +1,4 @@
-//! What an order means for the node that gets it.
+//! Derives from a volume order what the node that receives it must do.
 //!
 //! These are pure functions of the order and of what is on the disk. The workers act on them, and
 //! so do the nodes of the simulation, which have no files.
@@ -15,9 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
     is_closed: bool,
-    /// After a reboot, containers wait until a leader has confirmed the primary node.
+    /// Whether the volume has standby copies. If so, containers wait after a reboot until a leader
+    /// has confirmed the primary node.
     pub has_copies: bool,
-    /// The primary node must report whether all writers are fenced.
+    /// Whether the volume can fail over. If so, the primary node must report whether all writers
+    /// are fenced.
     pub fails_over: bool,
     pub has_one_writer: bool,
     /// The current operation. A move also closes the volume's access gate, so the gate is set again
@@ -26,7 +28,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// What the order requires of the primary node.
+    /// Returns the restrictions that the primary node must enforce for `order`.
     pub fn of(order: &VolumeOrder) -> Self {
         let volume = &order.volume;
         let operation = volume.status.operation.as_ref();
@@ -42,7 +44,7 @@ impl Guard {
         }
     }
 
-    /// Which containers may start.
+    /// Returns the access gate, which determines which containers may start on the volume.
     pub const fn gate(self) -> Gate {
         match self {
             Self { is_closed: true, .. } => Gate::Closed,
@@ -57,7 +59,7 @@ pub const fn marker_of(volume: &Volume) -> GenerationMarker {
     GenerationMarker { volume_id: volume.id, epoch: volume.epoch }
 }
 
-/// The operation for which the node `own` is to stage data.
+/// Returns the operation for which the node `own` must stage data, if there is one.
 pub fn staging(order: &VolumeOrder, own: NodeId) -> Option<&Operation> {
     let operation = order.volume.status.operation.as_ref();
     operation.filter(|operation| operation.target == own && operation.step != Step::Activating)
@@ -189,9 +191,9 @@ mod tests {
         let cases = [
             (None, None, Some((2, 1))),
             (Some((2, 5)), Some((2, 5)), Some((2, 6))),
-            // Transfers have failed, or the standby's disk was rolled back.
+            // The standby is behind, because transfers have failed or its disk was rolled back.
             (Some((2, 5)), Some((2, 1)), Some((2, 6))),
-            // The copy is from before an operation.
+            // The standby's copy is from an earlier epoch.
             (Some((1, 3)), Some((1, 9)), Some((2, 1))),
             // Only the managers' state was rolled back.
             (Some((3, 5)), Some((3, 5)), Some((3, 6))),

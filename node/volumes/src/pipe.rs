@@ -16,7 +16,8 @@ pub(crate) struct Pipe {
     write: WriteHalf,
     runtime: Handle,
     cancel: CancellationToken,
-    /// The stream has failed or ended, so an error of the pass says nothing about the files.
+    /// Whether the stream has failed or ended. If so, an error from the pass does not indicate a
+    /// problem with the files.
     is_broken: bool,
 }
 

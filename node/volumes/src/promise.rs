@@ -45,8 +45,8 @@ pub(crate) struct Made {
     pub(crate) is_by_admin: bool,
 }
 
-/// The later backups that use up the retention counts of earlier backups, under one set of
-/// retention settings.
+/// The later backups that count against an earlier backup's retention, under one set of retention
+/// settings.
 struct Successors<'a> {
     /// All backups of the volume, the oldest first.
     made: &'a [Made],
@@ -175,8 +175,8 @@ mod tests {
         RetentionTerms { keep, schedule: Some(schedule), ended_at: ended_at.map(hour) }
     }
 
-    /// Backups are the hours since midnight on a Thursday, and `!` marks an admin's. The last one
-    /// was just made. Returns those that must stay.
+    /// Returns the backups that must be kept. Each backup is written as the hours since midnight on
+    /// a Thursday, and `!` marks a backup that an admin requested. The last backup was just made.
     fn held(terms: &[RetentionTerms], backups: &str) -> String {
         let read = |word: &str| Made {
             at: hour(word.trim_end_matches('!').parse().unwrap()),

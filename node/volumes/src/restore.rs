@@ -20,7 +20,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-/// A restore must leave a fortieth of the disk free, but never more than this many bytes.
+/// The upper bound of the disk space that a restore must leave free. Below this bound, the reserve
+/// is a fortieth of the disk.
 const RESERVE_BYTES_MAX: u64 = 5 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The maximum number of backups in a listing, which is sent in one frame.
@@ -47,7 +48,8 @@ pub(crate) async fn stage(
     tokio::select! {
         restored = restic.restore(chosen, dir) => restored,
         () = crowded(context.data_root(), reserve_bytes) => Err(VolumeError::Failed(
-            "the node has no space left for the backup: free some, or choose another with `--node`".to_owned(),
+            "the node has no space left to restore the backup: free some space, or choose another \
+             node with `--node`".to_owned(),
         )),
     }
 }
@@ -69,22 +71,23 @@ impl Space {
     }
 }
 
-/// Returns once less than `reserve_bytes` are free. The size that a repository states for a backup
-/// may be wrong, and running databases need the remaining space more than a restore does.
+/// Waits until less than `reserve_bytes` are free. Free space must be watched, because the size
+/// that a repository states for a backup may be wrong, and running databases need the remaining
+/// space more than a restore does.
 pub(crate) async fn crowded(data_root: &Path, reserve_bytes: u64) {
     while Space::of(data_root).is_none_or(|disk| disk.free_bytes >= reserve_bytes) {
         sleep(SPACE_WATCH_PERIOD).await;
     }
 }
 
-/// The backups in a repository, as this node reads them.
+/// Lists the backups in a repository, reading it from this node.
 pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedBackup>, RpcError>> {
     Box::pin(async move {
         let Some(limit) = query.opens_within else {
             return list(query).await.map_err(|err| refusal(&err));
         };
         require_open(&query, limit).await?;
-        let slow = |_| Err(VolumeError::Failed("listing them takes too long".to_owned()));
+        let slow = |_| Err(VolumeError::Failed("listing the backups timed out".to_owned()));
         timeout(LISTING_MAX, list(query)).await.unwrap_or_else(slow).map_err(|err| refusal(&err))
     })
 }
@@ -133,7 +136,8 @@ async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
         Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag, false).await?;
     if snapshots.len() > LISTED_MAX {
         return Err(VolumeError::Failed(format!(
-            "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
+            "repository `{}` has more than {LISTED_MAX} backups: specify a volume, or keep fewer \
+             backups",
             query.repository.location
         )));
     }
@@ -153,12 +157,13 @@ async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
     Ok(snapshots.into_iter().filter_map(listed).collect())
 }
 
-/// Why no single backup matches the request, with what the repository contains instead.
+/// The error when no single backup matches the request. It describes what the repository contains
+/// instead.
 #[derive(Debug, thiserror::Error)]
 enum ChoiceError {
     #[error("no such backup of volume `{name}`: see `shoal volume backups`")]
     None { name: String },
-    #[error("several backups of volumes named `{name}` that fit: choose one with `--snapshot`")]
+    #[error("several matching backups of volumes named `{name}`: choose one with `--snapshot`")]
     Several { name: String },
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Series<'a> {
     pub(crate) review: &'a Review,
     pub(crate) keep: Retention,
     pub(crate) promises: Promises,
-    /// What was known before the newest backup.
+    /// The state of the backups before the newest backup was made.
     pub(crate) earlier: &'a Backups,
     /// The ids, or id prefixes, of snapshots that are never removed.
     pub(crate) spared: Vec<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Removal {
     warnings: Vec<String>,
 }
 
-/// A [`Series`] as its repository lists it.
+/// The snapshots of a [`Series`], as listed by its repository.
 struct History<'a> {
     /// The snapshots of the series, the oldest first.
     entries: Vec<Entry>,
@@ -87,7 +87,10 @@ pub(crate) fn choose(
     for (index, (removal, snapshots)) in removals.iter_mut().zip(unkept).enumerate() {
         let future = histories[index].entries.last().filter(|entry| entry.is_from_future(now));
         removal.warnings.extend(future.map(|entry| {
-            format!("snapshot `{}` is from the future: remove it with `restic forget`", entry.id)
+            format!(
+                "snapshot `{}` has a timestamp in the future: remove it with `restic forget`",
+                entry.id
+            )
         }));
         removal.prunes = group[index].is_pruning_due(now);
         removal.snapshots = snapshots;
@@ -137,8 +140,8 @@ impl Series<'_> {
         }
     }
 
-    /// Pruning reads all trees and blocks all writers, so it runs once a day, and again after a
-    /// failure.
+    /// Whether the repository should be pruned. Pruning reads all trees and blocks all writers, so
+    /// it runs once a day, and again after a failure.
     fn is_pruning_due(&self, now: Timestamp) -> bool {
         let Some(last) = &self.earlier.last_success else { return false };
         let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
@@ -174,9 +177,9 @@ impl Entry {
 /// Returns the ids of the snapshots to remove, for each history. Ages are measured relative to
 /// `recently`.
 ///
-/// If one volume keeps its snapshot of an instant, all volumes keep theirs. The retention counts
-/// are also applied separately to the instants at which every volume was backed up, so that partly
-/// failed backups don't displace the complete ones.
+/// If one volume keeps its snapshot from a joint capture, all volumes keep theirs. The retention
+/// counts are also applied separately to the captures in which every volume was backed up, so that
+/// partly failed backups don't displace the complete ones.
 fn unkept(
     group: &[History<'_>],
     is_whole_group: bool,
@@ -199,8 +202,8 @@ fn unkept(
                 || entry.is_from_future(now)
                 || recently.since(entry.at) < all_for
                 || spared.iter().any(|start| entry.id.starts_with(start))
-                // If a volume of the group is missing, it is unknown which instants that volume
-                // keeps. So all instants are kept.
+                // If a volume of the group is missing, it is unknown which of the joint captures
+                // that volume keeps. So all jointly captured snapshots are kept.
                 || (!is_whole_group && entry.instant.is_some())
         }));
         let real = entries.iter().rev().filter(|entry| !entry.is_from_future(now));
@@ -238,8 +241,9 @@ mod tests {
         all_for: Some(Duration::ZERO),
     };
 
-    /// Each volume's backups are their ages in minutes, the oldest first. `*` marks an instant, and
-    /// `!` one that is spared. It is noon on a Thursday. Returns those that are removed.
+    /// Returns the backups that are removed. Each volume's backups are written as their ages in
+    /// minutes, oldest first. `*` marks a backup captured together with other volumes, and `!` a
+    /// backup that is never removed. The current time is noon on a Thursday.
     fn removed(group: &[(Retention, &str)], is_whole_group: bool) -> Vec<String> {
         let now = Timestamp::from_seconds(700 * DAY_SECONDS + DAY_SECONDS / 2);
         let id = |volume: usize, word: &str| format!("{volume}:{word}");

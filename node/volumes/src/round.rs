@@ -33,11 +33,11 @@ use tokio::time::timeout;
 /// How long volumes whose repositories are ready wait for the rest of the group. A volume that is
 /// late is backed up separately.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
-/// How long the report of a finished backup waits for the other uploads, and so for the removal of
-/// old backups.
+/// How long a finished backup delays its report for the other volumes' uploads, which must end
+/// before old backups are removed.
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The rounds on one node.
+/// The backup rounds that are running on this node.
 #[derive(Clone)]
 pub(crate) struct Rounds {
     engine: EngineHandle,
@@ -54,7 +54,7 @@ pub(crate) struct Seat {
     arrival: Option<oneshot::Sender<Arrival>>,
 }
 
-/// A volume whose repository is ready.
+/// A volume that takes part in a backup round, and whose repository is ready.
 pub(crate) struct Member {
     pub(crate) volume: Volume,
     pub(crate) policy: BackupPolicy,
@@ -95,7 +95,7 @@ struct Arrival {
 struct Upload {
     /// The backup that was made, or `None` if the upload has failed.
     made: Option<MadeBackup>,
-    /// The member's review, with the new snapshot.
+    /// The volume's review of its repository, including the new snapshot.
     review: Option<Review>,
     /// Sends the volume the warnings from removing old backups. The report of the backup waits
     /// until this sender is used or dropped.

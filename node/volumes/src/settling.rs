@@ -13,7 +13,8 @@ use tokio::time::{Instant, timeout};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Runs for as long as this node is the volume's primary node.
+/// Reports whether the volume's tasks accept connections, for as long as this node is the volume's
+/// primary node.
 pub(crate) async fn watch(context: &Context) {
     let name = context.volume().name;
     let mut order = context.order.clone();

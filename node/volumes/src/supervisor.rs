@@ -43,9 +43,9 @@ pub struct VolumeSupervisor {
 pub struct Link {
     pub node_id: NodeId,
     pub leaders: Leaders,
-    /// Reaches the managers.
+    /// Connects to the managers.
     pub calls: Arc<dyn Connector>,
-    /// Reaches the bulk ports of other nodes.
+    /// Connects to the bulk transfer ports of other nodes.
     pub peers: Arc<dyn Connector>,
     /// The runtime on which the workers run, so that a transfer never delays a heartbeat.
     pub transfers: Handle,
@@ -144,7 +144,7 @@ impl VolumeSupervisor {
         let answer = queue
             .as_ref()
             .map(drop)
-            .ok_or_else(|| ReportedError::new("does not expect this volume's data now"));
+            .ok_or_else(|| ReportedError::new("is not expecting this volume's data at the moment"));
         stream.send(&answer).await?;
         match queue {
             Some(queue) => drop(queue.send(stream)),

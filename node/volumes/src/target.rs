@@ -1,4 +1,5 @@
-//! The target's part in an operation whose data does not come from the primary node.
+//! Stages a volume's data on an operation's target node, if the data does not come from the primary
+//! node.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -9,7 +10,7 @@ use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::found::LocalData;
 
-/// Stages and seals the data, and reports how that went.
+/// Stages the data, seals it as complete, and reports the result to the leader.
 pub(crate) async fn stage(context: &Context, operation: OperationId, source: DataSource) {
     let mut retries = Retries::default();
     loop {
@@ -25,7 +26,8 @@ async fn attempt(context: &Context, operation: OperationId, source: &DataSource)
     context.refuse_other_containers()?;
     context.unstage_rivals(operation).await?;
     let engine = &context.engine;
-    // The leader may already rely on sealed data, so that is never staged again.
+    // Data that is already sealed as complete is never staged again, because the leader may already
+    // rely on it.
     if engine.volume_staged().await?.iter().any(|it| it.operation == operation && it.is_sealed) {
         return Ok(());
     }

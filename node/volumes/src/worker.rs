@@ -21,7 +21,7 @@ pub(crate) struct Inbox {
     pub(crate) snapshots: Mutex<mpsc::Receiver<RpcStream>>,
 }
 
-/// Runs until the order ends.
+/// Runs all jobs for the volume, until its order ends.
 pub(crate) async fn run(
     context: Context,
     inbox: Inbox,
@@ -40,7 +40,7 @@ pub(crate) async fn run(
                 context.insist(|| copies::report_sent(context).boxed()).await;
             }
         } else if context.volume().status.is_discarded {
-            // The data is no longer held, so there is nothing to report but its removal.
+            // The volume was discarded, so only the removal of its data remains to be reported.
             context.note_looked_at_data();
             former::tend(context).boxed().await;
         } else if is_holder {
@@ -51,7 +51,8 @@ pub(crate) async fn run(
         }
     };
     let staged = |order: &VolumeOrder| {
-        // A primary node that converts its own data needs no stream.
+        // If the primary node converts its own data, it receives no stream from another node, so
+        // that operation is left out here.
         let operation = staging(order, own)
             .filter(|operation| !is_holder || operation.source != DataSource::Holder);
         operation.map(|operation| (operation.id, operation.source.clone()))

@@ -107,8 +107,8 @@ async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyErr
         let bits = if address.is_ipv4() { 32 } else { 128 };
         let mut add = inside.address().add(index, address, bits);
         if address.is_ipv6() {
-            // The address can't be a duplicate, and the container must not wait for duplicate
-            // detection.
+            // Duplicate address detection is turned off: the address can't be a duplicate, and the
+            // container must not wait for the detection.
             let no_detection = AddressAttribute::Flags(AddressFlags::Nodad);
             add.message_mut().attributes.push(no_detection);
         }
@@ -129,8 +129,8 @@ async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyErr
     Ok(())
 }
 
-/// Recreates a container's outbound and return routes: the interface that they used may be gone,
-/// and the routes with it.
+/// Recreates a container's outbound and return routes, because they may have disappeared with a
+/// removed interface.
 pub(super) async fn lead_out(
     netns_path: &Path,
     interfaces: &[InterfaceSpec],

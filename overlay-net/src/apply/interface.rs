@@ -19,12 +19,13 @@ pub struct InterfaceSpec {
     pub mtu: u32,
     /// Whether this interface carries the container's default route.
     pub default_route: bool,
-    /// Whether it carries the default route of IPv6, in place of an interface without IPv6.
+    /// Whether this interface carries the IPv6 default route, because the interface with the
+    /// default route has no IPv6.
     pub ipv6_default_route: bool,
 }
 
 impl InterfaceSpec {
-    /// The part of this interface that planning needs.
+    /// Returns the fields of this interface that are needed to compute the network plan.
     pub fn attached(&self) -> AttachedInterface {
         AttachedInterface { host_link: self.host_link.clone(), endpoint: self.endpoint.clone() }
     }

@@ -91,7 +91,8 @@ impl Kernel {
         Ok(changes)
     }
 
-    /// Shows other daemons that the member index is taken.
+    /// Marks this node's links, so that other daemons on the host see that its member index is
+    /// taken.
     pub(super) async fn claim(&self, names: &LinkNames) -> Result<(), ApplyError> {
         self.stamp(names, &self.devices(&names.prefix).await?).await.map(drop)
     }
@@ -364,8 +365,8 @@ impl Kernel {
         let difference = Difference::between(&known, &wanted);
         let is_changed = |old: &Route| difference.missing.iter().any(|new| new.is_way_of(old));
         for route in &difference.excess {
-            // A route whose MTU alone changes is not deleted, because there must be no moment
-            // without it.
+            // If only a route's MTU changes, the old route is not deleted first, because the route
+            // must never be missing.
             if let Some(message) = now.get(route).filter(|_| !is_changed(route)) {
                 let deleted = self.netlink.route().del(message.clone()).execute().await;
                 gone_is_fine(deleted, "remove the route", &route.destination.to_string())?;

@@ -54,7 +54,8 @@ pub struct DataPlaneOptions {
     pub mesh_mtu: u32,
 }
 
-/// The node's local knowledge when it applies a state.
+/// The inputs from which this node computes its plan: the cluster's network state, and what the
+/// node has observed locally.
 #[derive(Debug, Clone, Default)]
 pub struct View {
     /// The state received from the managers.
@@ -125,14 +126,14 @@ struct InForce {
     view: View,
     /// The packet filter in force. `None` means that it is unknown, so the whole table is written.
     filter: Option<Model>,
-    /// Whether the kernel has the whole plan for `view` and `attached`.
+    /// Whether the complete plan for `view` and `attached` has been applied to the kernel.
     is_whole: bool,
-    /// [`Plan::ipv6`] of the last whole plan.
+    /// The value of [`Plan::ipv6`] in the last plan that was applied in full.
     ipv6: bool,
     /// The flow targets of the last plan, or `None` before the first one.
     flow_targets: Option<plan::FlowTargets>,
-    /// The value of the UDP flow counter before the last conntrack scan, if that scan found no such
-    /// flow.
+    /// The value of the UDP flow counter before the last conntrack scan. It is set only if that
+    /// scan found no load-balanced UDP flow.
     idle_udp_count: Option<u64>,
     /// The destinations of the UDP flows that were not load-balanced, if the conntrack table was
     /// read since the last whole plan was applied.
@@ -265,7 +266,8 @@ impl DataPlane {
         let batch = before.filter.changes_to(&after.filter, FAMILY_INET, &self.names.table);
         let Some(batch) = batch.filter(|_| in_force.ipv6 || !after.ipv6) else { return Ok(None) };
         let filter_changed = !batch.is_empty();
-        // If this call is cancelled from here on, the transaction may or may not have happened.
+        // Mark the kernel's state as unknown, because if this call is cancelled from here on, the
+        // transaction may or may not have been committed.
         in_force.is_whole = false;
         let is_in_force = if filter_changed {
             self.commit(batch).await.is_ok()
@@ -310,7 +312,8 @@ impl DataPlane {
         if what.is_empty() {
             return Ok(());
         }
-        // If the counter can't be read, no flow is skipped.
+        // The scan for UDP flows is skipped only if their counter is unchanged. If the counter
+        // can't be read, nothing is skipped.
         let count = self.counters().await.ok().and_then(|all| Some(all.get(plan::UDP_FLOWS)?.0));
         if count.is_some() && count == in_force.idle_udp_count {
             what.resting.clear();

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMe
 pub(super) enum Rule {
     /// Makes packets without one of our marks skip our other rules.
     Skip { ipv6: bool },
-    /// Routes packets with a mark by the table of that mark.
+    /// Routes packets that have a certain mark through the routing table for that mark.
     Mark(MarkRule),
     /// The rule that `Skip` jumps to.
     End { ipv6: bool },

@@ -162,7 +162,7 @@ impl Back {
         message
     }
 
-    /// The rule, if it is one of ours.
+    /// Parses a rule. Returns `None` if the rule is not one of ours.
     fn of(message: &RuleMessage) -> Option<Self> {
         let mut priority = None;
         let mut from = None;

@@ -33,7 +33,7 @@ pub struct DnsCounters {
     pub answered: u64,
     /// The name exists, but has no address of the wanted family.
     pub empty: u64,
-    /// An unassigned address in our networks.
+    /// Reverse lookups of an unassigned address in one of our networks.
     pub unknown: u64,
     /// Forwarded and answered upstream.
     pub forwarded: u64,
@@ -42,7 +42,7 @@ pub struct DnsCounters {
     /// Refused, because the container is only in internal networks or this kind of query is not
     /// answered.
     pub refused: u64,
-    /// Not understood; no answer was given.
+    /// Queries that could not be parsed, and got no response.
     pub malformed: u64,
 }
 
@@ -72,7 +72,7 @@ struct Counts {
     malformed: AtomicU64,
 }
 
-/// One container that is served.
+/// A container whose DNS queries this server answers.
 #[derive(Debug)]
 pub(super) struct Served {
     pub(super) id: ContainerId,
@@ -91,8 +91,8 @@ pub(super) struct View {
     pub(super) host: Option<HostResolvers>,
 }
 
-/// The sources that request a resolver for a container. The container keeps its resolver as long as
-/// either source requests it.
+/// The two sources that can request a resolver for a container: cluster networks and local
+/// networks. The container keeps its resolver as long as either requests it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Sources {
     pub(super) cluster: Option<DnsContainer>,

@@ -14,7 +14,7 @@ pub struct LocalNames {
     /// Upstream servers, which are queried from the container's namespace. If empty, the host's
     /// resolvers are queried from the host.
     pub nameservers: Vec<IpAddr>,
-    /// The file that names the host's servers.
+    /// The path of the `resolv.conf` that lists the host's name servers.
     pub host_resolv_conf: PathBuf,
     /// The container's networks, in the order in which names are looked up.
     pub places: Vec<LocalPlace>,

@@ -41,7 +41,7 @@ pub(super) enum Reply {
     Nothing,
 }
 
-/// The networks of the container that asks. Local ones are searched first.
+/// The networks of the container that sent the query. Local networks are searched first.
 #[derive(Clone, Copy)]
 pub(super) struct Querier<'a> {
     pub(super) networks: &'a [NetworkId],
@@ -100,7 +100,7 @@ pub(super) fn reply_to(
     }
 }
 
-/// The records of the query's name, of all types.
+/// Looks up the records of all types for the queried name.
 fn look_up(
     zone: &Zone,
     querier: Querier<'_>,

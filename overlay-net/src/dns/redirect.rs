@@ -10,7 +10,7 @@ use crate::nft::{self, Batch, ChainHook, ChainKind, Expr, Meta, NftError, Rule};
 const TABLE: &str = "shoal-dns";
 /// `NF_IP_PRI_NAT_DST`.
 const PRIORITY: i32 = -100;
-/// Where resolver libraries ask.
+/// The port to which resolver libraries send their queries.
 const DNS_PORT: u16 = 53;
 
 /// Installs the rules in the calling thread's network namespace, replacing any previous rules.

@@ -48,7 +48,7 @@ struct Running {
     _loops: JoinSet<()>,
 }
 
-/// The slot of one container. It serialises changes to that container.
+/// The resolver of one container, behind a lock that serialises changes to it.
 type Slot = Arc<tokio::sync::Mutex<Option<Running>>>;
 
 /// A running server. Cheap to clone.
@@ -75,7 +75,8 @@ impl DnsServer {
         self.zone_mut().apply_services(update);
     }
 
-    /// Makes a container prefer the names of this stack, until it is closed.
+    /// Makes a container's lookups prefer the names in `stack`, until the container's resolver is
+    /// closed.
     pub fn set_stack(&self, id: ContainerId, stack: String) {
         self.zone_mut().stacks.insert(id, stack);
     }
@@ -122,7 +123,8 @@ impl DnsServer {
         let Some((netns, nameservers)) = local.or(cluster) else {
             *slot = None;
             let mut slots = self.slots();
-            // The slot is removed, unless another change is waiting for it.
+            // Remove the container's entry from the map, unless another change is waiting for its
+            // lock.
             if Arc::strong_count(&shared) == 2 {
                 slots.remove(&id);
             }

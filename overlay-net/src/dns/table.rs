@@ -18,7 +18,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// One or two addresses.
+    /// Returns the IPv4 address, and the IPv6 address if there is one.
     pub fn each(self) -> impl Iterator<Item = IpAddr> {
         let ipv4 = std::iter::once(IpAddr::V4(self.ipv4));
         ipv4.chain(self.ipv6.map(IpAddr::V6))
@@ -42,7 +42,7 @@ pub struct DnsKey {
     pub owner: NameOwner,
 }
 
-/// A network, as far as names are concerned.
+/// The properties of a network that matter for DNS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsNetwork {
     /// The network's name in lower case, which is also the domain of the names in it.
@@ -53,14 +53,14 @@ pub struct DnsNetwork {
     /// Whether the network is internal, so that its containers can't resolve outside names through
     /// it.
     pub internal: bool,
-    /// Addresses that are never looked up upstream.
+    /// The network's subnets. Reverse lookups of their addresses are never forwarded upstream.
     pub subnets: Subnets,
 }
 
-/// The names of one owner in one network. Names are in lower case.
+/// The DNS names of one service or standalone container in one network, in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsNames {
-    /// The owner's name.
+    /// The name of the service or container.
     pub name: String,
     pub aliases: Vec<String>,
     /// The virtual IP that the name and aliases resolve to. With `None`, they resolve to the
@@ -100,7 +100,7 @@ pub struct DnsService {
 pub struct DnsServiceUpdate {
     /// Whether this update replaces all services that were known before.
     pub complete: bool,
-    /// Each adds, replaces or (`None`) removes a service.
+    /// The changes. Each adds or replaces a service, or removes it if the value is `None`.
     pub changes: Vec<(ServiceId, Option<DnsService>)>,
 }
 
@@ -256,7 +256,7 @@ impl DnsTable {
         DnsServiceUpdate { complete: older.is_none(), changes }
     }
 
-    /// Takes an update.
+    /// Applies an update to the table.
     pub fn apply(&mut self, update: DnsUpdate) {
         if update.complete {
             *self = Self::default();

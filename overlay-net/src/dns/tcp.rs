@@ -15,7 +15,7 @@ use tokio::time::timeout;
 const CONNECTIONS_MAX: usize = 32;
 /// A connection that sends no queries, or whose client does not read, is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Pause after a failed accept: out of descriptors, most likely.
+/// The delay after a failed `accept`, whose most likely cause is a lack of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Serves queries on `listener` until the future is cancelled, which also closes the open

@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// Two networks, services of both modes, a global one, containers.
+/// The test's network state: two networks, services of both endpoint modes, a global service, and
+/// standalone containers.
 const STATE: &str = "
 network backend 10.0.0.0/24 fd00:0:0:1::/64
 network Front 10.0.1.0/24
@@ -68,7 +69,7 @@ fn service_id(name: &str) -> ServiceId {
     ServiceId::from_bits(network_id(name).bits())
 }
 
-/// The state that `text` describes. Tasks are numbered from 1 in their order, containers too.
+/// Parses `text` into a network state. Tasks and containers are each numbered from 1, in order.
 fn state(text: &str) -> NetState {
     let mut state = NetState::default();
     for (number, line) in text.lines().enumerate() {
@@ -225,8 +226,8 @@ impl<'v> View<'v> {
         )
     }
 
-    /// `question` is `NAME TYPE`. The answer: sorted addresses, a name, or a word for what there is
-    /// instead.
+    /// Sends `question`, written as `NAME TYPE`, and asserts the answer. `expected` is the sorted
+    /// addresses, a name, or a word that describes any other outcome.
     fn check(&self, question: &str, expected: &str) {
         let (name, kind) = question.split_once(' ').unwrap();
         let reply = self.ask(&packet(name, kind, None), Transport::Udp);
@@ -417,7 +418,8 @@ fn internal_networks_learn_nothing_of_the_outside() {
     vault.check("example.org A", "ServFail");
     let both = BACKEND.within(&["vault", "backend"]);
     both.check("example.org A", "outside");
-    // A network that is not known yet: whether it is internal is not known either.
+    // The query fails for a container in an unknown network, because the resolver can't tell
+    // whether that network is internal.
     let unknown = BACKEND.within(&["elsewhere"]);
     unknown.check("example.org A", "ServFail");
 }
@@ -534,7 +536,7 @@ fn an_answer_that_does_not_fit_is_cut_and_is_whole_by_tcp() {
     }
 }
 
-/// A state made of `STATE` by leaving lines out.
+/// Returns a subset of `STATE`. `keep` selects which entries remain.
 fn part(keep: &[bool]) -> NetState {
     let mut all = state(STATE);
     let mut keep = keep.iter().copied().cycle();

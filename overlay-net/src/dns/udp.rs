@@ -51,9 +51,14 @@ fn take(
     let (length, client) = match socket.try_recv_from(&mut buffer) {
         Ok(received) => received,
         Err(err) => {
-            // ICMP errors of clients that did not wait for their answer are reported here.
+            // A receive error can be the ICMP error for an earlier response, whose client did not
+            // wait for it.
             if err.kind() != io::ErrorKind::WouldBlock {
-                tracing::debug!(container = %served.id, %err, "an answer could not be delivered");
+                tracing::debug!(
+                    container = %served.id,
+                    %err,
+                    "a DNS response could not be delivered"
+                );
             }
             return None;
         }
@@ -76,6 +81,6 @@ fn send(socket: &UdpSocket, answer: &[u8], client: SocketAddr) {
         return;
     }
     if let Err(err) = socket.try_send_to(answer, client) {
-        tracing::debug!(%err, "an answer could not be sent");
+        tracing::debug!(%err, "a DNS response could not be sent");
     }
 }

@@ -70,7 +70,11 @@ impl Upstreams {
                 }
                 Ok((_, answer)) => refusal = refusal.or(Some(answer)),
                 Err(err) => {
-                    tracing::debug!(server = %self.servers[place], %err, "a name server did not answer");
+                    tracing::debug!(
+                        server = %self.servers[place],
+                        %err,
+                        "a name server did not respond"
+                    );
                 }
             }
         }
@@ -211,7 +215,7 @@ impl HostResolvers {
     }
 }
 
-/// The servers of a resolv.conf(5).
+/// Returns the name servers listed in the text of a resolv.conf(5).
 fn nameservers(text: &str) -> Vec<SocketAddr> {
     let lines = text.lines().filter_map(|line| {
         let mut words = line.split_ascii_whitespace();
@@ -220,7 +224,7 @@ fn nameservers(text: &str) -> Vec<SocketAddr> {
     lines.filter_map(server).take(SERVERS_MAX).collect()
 }
 
-/// `ADDRESS` or `ADDRESS%INTERFACE`.
+/// Parses a name server, written as `ADDRESS` or `ADDRESS%INTERFACE`.
 fn server(text: &str) -> Option<SocketAddr> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some((address, DNS_PORT).into());

@@ -65,7 +65,7 @@ impl Record {
         }
     }
 
-    /// `None` if `name` is not a valid domain name.
+    /// Creates a PTR record. Returns `None` if `name` is not a valid domain name.
     pub(super) fn pointer(name: &str) -> Option<Self> {
         let mut data = Vec::new();
         for label in name.split('.') {
@@ -148,7 +148,8 @@ impl<'p> Query<'p> {
         Some(Self { start, name, kind, class, edns })
     }
 
-    /// The error for a query that is neither answered nor forwarded.
+    /// Returns the error code to respond with, if this query is of a kind that is neither answered
+    /// nor forwarded.
     pub(super) fn refusal(&self) -> Option<ResponseCode> {
         if self.start[FLAGS] & OPCODE != 0 {
             return Some(ResponseCode::NotImp);
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// `dig +dnssec +nocookie +noadflag Web A`.
+    /// The query that `dig +dnssec +nocookie +noadflag Web A` sends.
     const QUERY: &[u8] =
         b"\x12\x34\x01\0\0\x01\0\0\0\0\0\x01\x03Web\0\0\x01\0\x01\0\0\x29\x04\xd0\0\0\x80\0\0\0";
 

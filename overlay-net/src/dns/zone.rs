@@ -145,8 +145,8 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name
-    /// in other stacks.
+    /// Returns the addresses of the tasks in the querier's stack that have this host name, provided
+    /// that all other matches for `name` are short names of services in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
             let stack = self.zone.services.get(owner).map_or("", |service| service.stack.as_str());
@@ -241,7 +241,7 @@ impl<'z> Search<'z> {
         Some(found)
     }
 
-    /// `tasks.SERVICE`.
+    /// Resolves `tasks.SERVICE` to the service's tasks that are in rotation.
     fn tasks(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let mut services = self.services(network, name.strip_prefix("tasks.")?).peekable();
         services.peek()?;

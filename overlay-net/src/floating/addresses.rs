@@ -29,7 +29,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Whether other machines are on the link.
+    /// Whether other machines can be on the link, which is true for every link except loopback.
     pub(super) const fn is_shared(&self) -> bool {
         self.index != LOOPBACK_INDEX
     }

@@ -34,7 +34,8 @@ const CHALLENGE_WAIT: Duration = ORDER_PERIOD.saturating_mul(2);
 /// Monitors one floating IP on its link. Dropping this value stops the monitoring, and leaves the
 /// address configured.
 pub(super) struct Guard {
-    /// Each value is a confirmation, and says whether an earlier owner may still have the address.
+    /// Sends the leader's confirmations of ownership. Each value says whether an earlier owner may
+    /// still have the address.
     confirmations: watch::Sender<bool>,
     rival: watch::Receiver<Option<Mac>>,
     _task: AbortOnDropHandle<()>,
@@ -74,7 +75,7 @@ async fn let_go(tag: &InstanceTag, address: IpAddr) -> Result<(), FloatingError>
     Addresses::read(tag).await?.remove(address).await
 }
 
-/// Returns when the address must be given up.
+/// Monitors the address, and returns once this machine must release it.
 async fn until_replaced(
     wire: &Wire,
     mut confirmed: watch::Receiver<bool>,
@@ -108,7 +109,7 @@ fn send(wire: &Wire, packets: Packets) -> Result<(), FloatingError> {
     if packets.probes { wire.probe() } else { Ok(()) }
 }
 
-/// What to send after a confirmation.
+/// The packets to send after the leader has confirmed ownership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Packets {
     announcements: usize,
@@ -161,7 +162,8 @@ mod tests {
 
     const ANNOUNCEMENT: Claim = Claim { mac: Mac([2; 6]), is_announcement: true };
 
-    /// The announcements after each of twelve confirmations, a second apart.
+    /// Returns the number of announcements sent after each of twelve confirmations that arrive a
+    /// second apart.
     fn announcements(is_contested: bool) -> Vec<usize> {
         let start = Instant::now();
         let mut tenure = Tenure::default();

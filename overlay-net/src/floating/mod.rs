@@ -147,8 +147,9 @@ impl FloatingHandle {
         order: &AddressOrder,
     ) -> Result<Option<Obstacle>, FloatingError> {
         if kernel.is_configured_by_others(address) {
-            // This is no obstacle for an address bound to the loopback device: providers tell their
-            // customers to configure such an address on every machine, and that does no harm.
+            // An address that something else has configured is an obstacle, unless the order binds
+            // it to the loopback device. Providers tell their customers to configure such an
+            // address on every machine, and that does no harm.
             return Ok((order.place != AddressBinding::Loopback).then_some(Obstacle::Configured));
         }
         let Some(link) = kernel.link_for(address, &order.place).await? else {

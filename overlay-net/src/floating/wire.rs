@@ -31,7 +31,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const PROBES: usize = 3;
 const PROBE_WAIT: Duration = Duration::from_millis(100);
 
-/// Another machine has said that the address is its own.
+/// A packet in which another machine claims the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Claim {
     /// The other machine's hardware address, or all zeros if its message does not name it.
@@ -65,7 +65,7 @@ impl Wire {
         Ok(Self { socket, address, link: link.name.clone(), index: link.index, mac: link.mac })
     }
 
-    /// Tells all machines of the link to send the address's packets here.
+    /// Announces to all machines on the link that this machine has the address.
     pub(super) fn announce(&self) -> Result<(), FloatingError> {
         match self.address {
             IpAddr::V4(address) => self.broadcast(&arp_request(self.mac, address, address)),
@@ -145,7 +145,7 @@ fn arp_socket(link: &Link) -> io::Result<Socket> {
         sll_addr: [0; 8],
     };
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
-    // SAFETY: the descriptor is open, and pointer and length are those of `place`.
+    // SAFETY: the descriptor is open, and the pointer and the length both describe `place`.
     let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const place).cast(), length) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(socket) }
 }

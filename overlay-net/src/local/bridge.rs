@@ -42,7 +42,8 @@ impl LocalNet {
         let ipv6 = addresses.iter().any(|address| address.addr().is_ipv6());
         let mut up = LinkUnspec::new_with_index(link.index).up();
         if link.is_local(&self.tag) {
-            // A container must not become the host's IPv6 router.
+            // Router advertisements are ignored, so that a container can't become the host's IPv6
+            // router.
             write_ipv6_setting(name, "accept_ra", "0")?;
             // Duplicate address detection is turned off, because the host finds no neighbour for
             // forwarded packets while its link-local address is tentative.
@@ -85,7 +86,7 @@ impl LocalNet {
         .await
     }
 
-    /// Whether this instance made the link; `None` if there is no such link.
+    /// Returns whether this instance created the link, or `None` if the link does not exist.
     ///
     /// # Errors
     /// Fails if a netlink request to the kernel fails.

@@ -1,5 +1,5 @@
-//! The bridge `docker0`, which passes from one daemon to the next. Only one daemon owns it at a
-//! time.
+//! Manages the bridge `docker0`, which successive daemons take over from each other. Only one
+//! daemon owns it at a time.
 
 use super::LocalNet;
 use super::error::LocalNetError;
@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 
 /// The name of Docker's default bridge.
 pub const DOCKER0: &str = "docker0";
-/// Enabled while one of our daemons uses the bridge, even as a user-defined bridge.
+/// The `route_localnet` sysctl of `docker0`. It is enabled while a Shoal daemon uses the bridge,
+/// even as a user-defined bridge.
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
 
 /// Whether a Docker daemon runs in this network namespace. Also true if that can't be determined.

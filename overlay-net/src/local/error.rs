@@ -12,7 +12,7 @@ pub enum LocalNetError {
     /// A netlink request about a link, an address or a route failed.
     #[error("failed to {action} `{name}`")]
     Link {
-        /// `create bridge`, `attach`…
+        /// The operation that failed, such as `create bridge` or `attach`.
         action: &'static str,
         name: String,
         #[source]
@@ -21,7 +21,7 @@ pub enum LocalNetError {
     /// A link that must exist does not.
     #[error("link `{name}` does not exist")]
     NoLink { name: String },
-    /// A link has the name that a bridge should get.
+    /// The name for a bridge is taken by a link that is not a bridge.
     #[error("existing interface `{name}` is not a bridge")]
     NoBridge { name: String },
     /// The container's default route could not be added.
@@ -30,7 +30,7 @@ pub enum LocalNetError {
     /// A network namespace could not be made, entered or removed.
     #[error("failed to {action} network namespace `{path}`")]
     Namespace {
-        /// `create`, `enter`, `remove`.
+        /// The operation that failed: `create`, `enter` or `remove`.
         action: &'static str,
         /// The path at which the namespace is pinned.
         path: PathBuf,
@@ -55,7 +55,7 @@ pub enum LocalNetError {
         host_ip: IpAddr,
         host_port: u16,
         transport: Transport,
-        /// A container's id, or `another process`.
+        /// The current user of the port: a container's id, or `another process`.
         holder: String,
     },
     /// The address can't be bound, because it is not one of this machine's or permission is denied.

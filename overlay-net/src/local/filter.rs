@@ -23,12 +23,12 @@ pub(super) struct Filter {
     session: Session,
     firewall: FirewallController,
     closes_metadata: bool,
-    /// The tables have been written, and not removed since.
+    /// Whether the tables have been written, and not removed since.
     started: bool,
     /// The generation of the kernel's rule set before the last check. As long as the generation is
     /// the same, nothing has changed.
     checked_in: Option<u32>,
-    /// The kernel can filter on bridges.
+    /// Whether the kernel supports packet filtering on bridges.
     pub(super) sees_frames: bool,
 }
 
@@ -153,7 +153,7 @@ impl Filter {
             .collect()
     }
 
-    /// The tables without any container.
+    /// Returns the tables without the rules of any container.
     fn fixed(&self) -> Tables {
         self.tables(
             &|family| ruleset::table(family, &self.policy, &self.bridges),
@@ -169,7 +169,7 @@ impl Filter {
         tables
     }
 
-    /// The tables with only what one container adds.
+    /// Returns tables that contain only the elements that one container adds.
     fn part(&self, rules: &ContainerRules) -> Tables {
         let mut tables = self.tables(&ruleset::sets, sources::sets());
         self.add(&mut tables, rules);

@@ -19,11 +19,11 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-/// A connection into a container's network namespace.
+/// A netlink connection inside a container's network namespace.
 pub struct Inside(Handle);
 
 impl LocalNet {
-    /// Puts an interface with its addresses into the namespace at `path`.
+    /// Creates an interface with its addresses in the network namespace at `path`.
     ///
     /// # Errors
     /// Fails if the kernel rejects a request. [`Self::detach`] removes whatever was already
@@ -92,7 +92,8 @@ impl LocalNet {
         }
         let inside = Inside(inside);
         if paired && spec.announce {
-            // IPv6 starts on a link only when the kernel has noticed its carrier.
+            // Wait for the carrier, because the kernel starts IPv6 on a link only after it has
+            // detected the link's carrier.
             links::until_it_carries(&inside.0, name).await?;
             links::until_it_carries(&self.netlink, &spec.parent).await?;
             inside.announce(name).await?;
@@ -100,7 +101,7 @@ impl LocalNet {
         Ok(inside)
     }
 
-    /// Removes an interface; harmless if it is gone.
+    /// Removes an interface. Does nothing if it no longer exists.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -109,13 +110,13 @@ impl LocalNet {
             return links::delete_named(&self.netlink, &spec.host_link).await;
         }
         let Inside(inside) = Inside::enter(path).await?;
-        // A link that was never renamed is deleted by its temporary name. In that case, any
-        // interface that has the final name is a different one.
+        // If the link was never renamed, delete it by its temporary name. An interface that has the
+        // final name is then a different link, and must be kept.
         let unnamed = links::find(&inside, &spec.host_link).await?.is_some();
         links::delete_named(&inside, if unnamed { &spec.host_link } else { &spec.interface }).await
     }
 
-    /// Sets the host's end of a pair down, which is much quicker than removing it.
+    /// Sets the host's end of a veth pair down, which is much quicker than removing the pair.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -137,8 +138,8 @@ impl LocalNet {
         let add = || self.netlink.link().add(link_message(spec, parent, namespace)).execute();
         let mut added = add().await;
         if added.as_ref().is_err_and(|err| errno(err) == libc::EEXIST) {
-            // The link of the address's previous owner is deleted. That container has exited, but
-            // its namespace still exists and would answer for the address.
+            // Delete the link of the container that had this address before. That container has
+            // exited, but its namespace still exists and would keep responding at the address.
             links::delete_named(&self.netlink, &spec.host_link).await?;
             added = add().await;
         }
@@ -160,8 +161,8 @@ fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage
         let link = sized(link).setns_by_fd(namespace.as_raw_fd());
         spec.mac.map(Vec::from).into_iter().fold(link, Builder::address)
     };
-    // Older kernels look the new link's name up in the host's namespace, so the link can't be
-    // called `eth0` yet.
+    // Create the link under a temporary name. Older kernels look up a new link's name in the host's
+    // namespace, so the link can't be called `eth0` yet.
     let of = |kind, data| {
         Builder::new_with_info_kind(kind).name(spec.host_link.clone()).set_info_data(data)
     };

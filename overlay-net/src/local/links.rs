@@ -79,7 +79,7 @@ impl Link {
     }
 }
 
-/// A hardware address for a bridge.
+/// Returns a random hardware address for a bridge.
 pub(super) fn random_mac() -> Vec<u8> {
     [&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat()
 }
@@ -162,8 +162,8 @@ pub(super) async fn add_address(
     let mut add = netlink.address().add(index, address.addr(), address.prefix_len());
     let attributes = &mut add.message_mut().attributes;
     if address.addr().is_ipv6() {
-        // Duplicate address detection is skipped: the address can't be a duplicate, and nobody
-        // should wait for the check.
+        // Skip duplicate address detection: the address can't be a duplicate, and the check would
+        // only delay its use.
         attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
     } else if address.prefix_len() >= 31 {
         attributes.retain(|one| !matches!(one, AddressAttribute::Broadcast(_)));

@@ -1,5 +1,5 @@
-//! The machine's own networking: the networks that it reaches, which no subnet of a cluster may
-//! overlap, and its addresses.
+//! Reads the machine's own addresses, and the networks that it has routes to. No subnet of a
+//! cluster may overlap those networks.
 
 use super::error::LocalNetError;
 use super::{LocalNet, links};

@@ -48,11 +48,11 @@ pub struct LocalNet {
     tag: InstanceTag,
     netlink: rtnetlink::Handle,
     policy: Arc<HostPolicy>,
-    /// The packet filter's state. It is locked on blocking threads only.
+    /// The packet filter's state. Only blocking threads take this lock.
     filter: Arc<Mutex<Filter>>,
     firewall: FirewallController,
     retired: Arc<Mutex<Vec<PathBuf>>>,
-    /// Held while retired namespaces are unpinned.
+    /// A lock that is held while retired network namespaces are being unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
     /// Whether the daemon has shut down. The names of its namespaces may then belong to the next
     /// daemon.
@@ -156,7 +156,8 @@ impl LocalNet {
         self.filter(Filter::check_and_repair).await
     }
 
-    /// Watches for the loss of the packet filter, which costs less than [`Self::check_and_repair`].
+    /// Returns a watch that detects when the packet filter's table is deleted. This is cheaper than
+    /// calling [`Self::check_and_repair`].
     pub fn watch_filter(&self) -> TableWatch {
         TableWatch::new(FAMILY_IPV4, self.tag.table_name())
     }
@@ -166,13 +167,14 @@ impl LocalNet {
         self.firewall.clone()
     }
 
-    /// Makes a network namespace with its loopback up, pinned at `path`.
+    /// Creates a network namespace with its loopback interface up, and pins it at `path`.
     ///
     /// # Errors
     /// Fails if the kernel rejects a request. Nothing is left behind in that case.
     pub async fn create_netns(&self, path: &Path) -> Result<(), LocalNetError> {
         if path.exists() {
-            // The name may still belong to a retired namespace, if its container is started again.
+            // Remove any old namespace first. If a container is restarted, its retired namespace
+            // may still be pinned at this path.
             self.delete_netns(path).await?;
         }
         netns::create(path.to_owned()).await
@@ -196,8 +198,8 @@ impl LocalNet {
     /// that starts during that time would have to wait. Until it is unpinned, the namespace is
     /// unused but its address still responds, so do not reassign the address.
     pub fn retire_netns(&self, path: &Path) {
-        // Only an existing path is retired. Otherwise `create_netns` would not know that it must
-        // cancel the retirement.
+        // Don't retire a path that does not exist. `create_netns` cancels a pending retirement only
+        // if it finds the path.
         if !path.exists() {
             return;
         }
@@ -207,7 +209,8 @@ impl LocalNet {
         }
         retired.push(path.to_owned());
         if retired.len() > 1 {
-            // The timer is running already: the call that retired the first namespace started it.
+            // No new timer is needed, because the call that retired the first namespace of this
+            // batch has started one.
             return;
         }
         drop(retired);

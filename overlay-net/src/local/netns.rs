@@ -13,7 +13,7 @@ use tokio::net::TcpSocket;
 
 const OWN: &str = "/proc/thread-self/ns/net";
 
-/// Runs `work` on a thread of its own that ends afterwards.
+/// Runs `work` on a new thread, which exits afterwards.
 pub(crate) async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -25,7 +25,8 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     receiver.await.map_err(|_| io::Error::other("the namespace thread panicked"))?
 }
 
-/// Makes a network namespace with its loopback up, pinned by a bind mount at `path`.
+/// Creates a network namespace with its loopback interface up, and pins it with a bind mount at
+/// `path`.
 ///
 /// # Errors
 /// Fails if the kernel rejects a request. Nothing is left behind in that case.
@@ -33,7 +34,8 @@ pub async fn create(path: PathBuf) -> Result<(), LocalNetError> {
     pin(path, None).await
 }
 
-/// Pins `namespace` at `path` instead of the one that is there, and sets its loopback up.
+/// Pins `namespace` at `path`, replacing the namespace that is pinned there, and brings its
+/// loopback interface up.
 ///
 /// # Errors
 /// When the kernel refuses.
@@ -71,8 +73,8 @@ async fn pin(path: PathBuf, given: Option<File>) -> Result<(), LocalNetError> {
     .map_err(error(&path))
 }
 
-/// Sets the `lo` of the calling thread's namespace up, by ioctl: cheaper than a netlink socket for
-/// one flag.
+/// Brings up `lo` in the calling thread's network namespace. Uses an ioctl, which is cheaper than
+/// opening a netlink socket to set one flag.
 fn loopback_up() -> io::Result<()> {
     use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
     use std::os::fd::AsRawFd;
@@ -87,7 +89,7 @@ fn loopback_up() -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Unpins the namespace at `path`; harmless if it is not there.
+/// Unpins the namespace at `path`. Does nothing if there is no such namespace.
 ///
 /// # Errors
 /// When it can't be unmounted.
@@ -122,8 +124,8 @@ pub(super) async fn delete_all(paths: Vec<PathBuf>) -> Result<(), LocalNetError>
     }
 }
 
-/// A netlink connection inside the namespace at `path`. The socket stays in that namespace wherever
-/// it is polled.
+/// Opens a netlink connection inside the namespace at `path`. The socket stays in that namespace,
+/// whichever thread polls it.
 ///
 /// # Errors
 /// When the namespace can't be entered.

@@ -8,18 +8,19 @@ use std::path::PathBuf;
 /// The daemon's settings that apply to all bridges.
 #[derive(Debug, Clone, Default)]
 pub struct HostPolicy {
-    /// The data root. Once it is gone, other daemons may remove this one's bridges.
+    /// The daemon's data root. Once that directory no longer exists, other daemons may remove this
+    /// daemon's bridges.
     pub home: PathBuf,
     /// Whether to leave the host's forwarding setting unchanged.
     pub leave_forwarding: bool,
-    /// Neither isolate nor masquerade IPv4.
+    /// Whether to skip both isolation and masquerading for IPv4.
     pub unfiltered_ipv4: bool,
     pub unfiltered_ipv6: bool,
     /// Whether published ports are also reachable at the containers' own addresses.
     pub direct_routing: bool,
-    /// Mark and mask of packets that may enter every bridge.
+    /// The firewall mark and mask of packets that are allowed to enter any bridge.
     pub accept_mark: Option<(u32, u32)>,
-    /// Let the traffic of containers and of other nodes through the host's firewall.
+    /// Whether to let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,
     /// Whether published ports are reachable regardless of the firewall's input rules.
     pub open_published_ports: bool,
@@ -73,7 +74,8 @@ pub struct BridgeSpec {
 /// The kind of a container's interface. Modes and flags are the kernel's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkKind {
-    /// A veth pair to a bridge. Unless it is `checked`, the container may send from any address.
+    /// A veth pair attached to a bridge. If `checked` is false, source addresses are not checked,
+    /// so the container may send from any address.
     Veth {
         checked: bool,
     },
@@ -92,16 +94,16 @@ pub struct AttachSpec {
     pub kind: LinkKind,
     /// The bridge, or the parent link.
     pub parent: String,
-    /// From [`crate::InstanceTag::veth_name`].
+    /// The name of the link on the host, from [`crate::InstanceTag::veth_name`].
     pub host_link: String,
     /// The interface's name inside the container, such as `eth0`.
     pub interface: String,
-    /// The hardware address. `None` takes the parent's.
+    /// The hardware address, or `None` to use that of the parent link.
     pub mac: Option<[u8; 6]>,
     pub addresses: Vec<IpNet>,
-    /// The MTU in bytes. `None` takes the parent's.
+    /// The MTU in bytes, or `None` to use that of the parent link.
     pub mtu: Option<u32>,
-    /// Paths below /proc/sys/net, with their values.
+    /// The sysctls to set, as paths below /proc/sys/net with their values.
     pub sysctls: Vec<(String, String)>,
     /// Announce the new hardware address, since neighbours may have cached another one.
     pub announce: bool,
@@ -114,7 +116,8 @@ pub const fn mac_of(address: Ipv4Addr) -> [u8; 6] {
     [0x02, 0x42, a, b, c, d]
 }
 
-/// A port of the host that leads to a container's port of the same family.
+/// A published port: a host port that is forwarded to a container's port in the same address
+/// family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortPublish {
     pub transport: Transport,
@@ -138,8 +141,8 @@ pub struct ContainerRules {
     /// The published ports at the container's own addresses, for clients that may route to them.
     pub open: Vec<(Transport, SocketAddr)>,
     pub senders: Vec<Sender>,
-    /// Pairs of the container's address and a neighbour's port that it may reach although the
-    /// bridge isolates them.
+    /// The connections that are allowed although the bridge isolates its containers. Each entry has
+    /// this container's address, and the protocol, address and port of a neighbour.
     pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
     /// The container's addresses, if it must not reach the cloud's metadata service while that
     /// service is blocked.

@@ -14,11 +14,11 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 
-/// How many ports are tried, since a port that the kernel picks for one address may be in use at
-/// another.
+/// The maximum number of ephemeral ports to try. A port that the kernel picks for one address may
+/// be in use at another.
 const PICKS_MAX: usize = 32;
 
-/// One host port, at one or more addresses, for a container's port.
+/// A request to reserve one host port, on one or more addresses, for a container's port.
 #[derive(Debug)]
 pub struct PortRequest<'a> {
     pub container: &'a str,
@@ -27,7 +27,7 @@ pub struct PortRequest<'a> {
     pub addresses: &'a [IpAddr],
 }
 
-/// The host ports of containers.
+/// The host ports that are reserved for containers.
 #[derive(Debug, Default)]
 pub struct HostPorts(BTreeMap<(Transport, u16), Vec<Held>>);
 
@@ -148,16 +148,16 @@ fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> 
 /// in a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
-        // Connections of the port's former owner may still be in TIME_WAIT, and must not keep us
-        // from binding it.
+        // Retry with `SO_REUSEADDR`, because connections of the port's previous owner may still be
+        // in `TIME_WAIT`.
         Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => {
             bind_shared(transport, at, true)?
         }
         other => other?,
     };
-    // Two sockets with SO_REUSEADDR may be bound to one port as long as neither listens. A socket
-    // that we keep must be exclusive. A socket whose port netd takes over must not be, because a
-    // child process between fork and exec may still have a copy of it.
+    // Two sockets with `SO_REUSEADDR` can bind the same port as long as neither listens. So clear
+    // the option on a socket that we keep, to make it exclusive. Set it if netd takes the port
+    // over, because a child process between fork and exec may still have a copy of this socket.
     let proxied = at.is_ipv6() && transport != Transport::Sctp;
     setsockopt(&socket, sockopt::ReuseAddr, &proxied)?;
     let socket = TcpListener::from(socket);

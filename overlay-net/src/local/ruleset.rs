@@ -1,8 +1,8 @@
 //! NAT and isolation of local networks. Pure functions that compute one family's nftables table
 //! from the bridges and containers.
 //!
-//! Rules change only with bridges. Published ports are elements of maps, so publishing one is one
-//! small message.
+//! The rules change only when bridges change. Published ports are elements of maps, so publishing a
+//! port needs only one small netlink message.
 
 use super::metadata;
 use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy};
@@ -18,11 +18,13 @@ use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Ports published on every address: protocol . port → address . port.
+/// The name of the map of ports published on every address: protocol . port → address . port.
 const PORTS_ANY: &str = "ports";
-/// Ports published on one address: address . protocol . port → address . port.
+/// The name of the map of ports published on one address: address . protocol . port → address .
+/// port.
 const PORTS_ADDRESS: &str = "ports_on_address";
-/// Published ports at the containers' own addresses: address . protocol . port.
+/// The name of the set of published ports at the containers' own addresses: address . protocol .
+/// port.
 const OPEN: &str = "open";
 /// The name of the set of connections that `--link` allows: server's address . protocol . port .
 /// client's address.
@@ -49,7 +51,7 @@ pub(super) fn linked(rule: Rule, server: Side, client: Side) -> Rule {
         .with(Expr::lookup(LINKS, REG0, None))
 }
 
-/// The empty sets.
+/// Returns a model that defines the table's sets, without any elements.
 pub(super) fn sets(family: Family) -> Model {
     let (kind, bytes) = joined(family.key(), PORT);
     let target = SetValue::Data(kind, bytes);
@@ -86,7 +88,7 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
     model.sets = sets.0;
 }
 
-/// The table without any container.
+/// Returns the table for these bridges, before any container is added.
 pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec]) -> Model {
     let filtered =
         !if family == Family::V4 { policy.unfiltered_ipv4 } else { policy.unfiltered_ipv6 };
@@ -108,8 +110,8 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
                 [Side::Destination, Side::Source]
                     .map(|side| from().within(side, LOOPBACK).ends(PacketVerdict::Drop)),
             );
-            // A container could not send its reply to the host's 127.0.0.1, so that source address
-            // is masqueraded.
+            // Masquerade packets from the host's 127.0.0.1, because a container could not send a
+            // reply to that address.
             hide.push(
                 Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade(),
             );
@@ -167,8 +169,8 @@ fn fallback_rule(bridge: &BridgeSpec) -> Option<Rule> {
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     let spare = |side, net| Rule::default().within(side, net).ends(PacketVerdict::Accept);
     let mut rules = match family {
-        // Another machine can send packets addressed to our 127.0.0.1. The kernel drops them only
-        // if their destination is unchanged, so they are not translated.
+        // Don't translate incoming packets for 127.0.0.1. Another machine can send such packets,
+        // and the kernel drops them only if their destination is unchanged.
         Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
         Family::V4 => Vec::new(),
         // Packets to `::1` or from a link-local address can't be routed to a container, so they are

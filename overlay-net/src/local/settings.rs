@@ -16,9 +16,9 @@ const RESERVED_PORTS: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 /// Prevents the kernel from assigning these ports as ephemeral ports. Ports that are already
 /// reserved stay reserved.
 ///
-/// The mesh binds its ports only after the node has heard from the managers. By then the daemon has
-/// opened long-lived sockets that could have taken those ports, so it calls this before opening its
-/// first socket.
+/// The daemon calls this before it opens its first socket. The mesh binds its ports only after the
+/// managers have responded, and by then the daemon's long-lived sockets could have been assigned
+/// those ports.
 ///
 /// # Errors
 /// When `net.ipv4.ip_local_reserved_ports` can't be read or written.
@@ -48,8 +48,8 @@ pub(crate) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
     accept_loopback_answers(name)
 }
 
-/// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter keeps
-/// others away from 127/8.
+/// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter blocks all
+/// other traffic to 127.0.0.0/8.
 pub(crate) fn accept_loopback_answers(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/route_localnet"), "1")
 }
@@ -73,9 +73,9 @@ fn interfaces(conf: &str) -> Result<Vec<String>, LocalNetError> {
     Ok(names)
 }
 
-/// The kernel uses the stricter of an interface's `rp_filter` and that of `all`, so filtering must
-/// be off for `all` to be off for the tunnel. The old value of `all` is copied to each interface,
-/// and to `default` for future interfaces.
+/// Moves the `rp_filter` setting from `all` to each interface, and to `default` for future
+/// interfaces. The kernel uses the stricter of an interface's value and that of `all`, so filtering
+/// can be off for the tunnel only if it is off for `all`.
 fn move_source_filter() -> Result<(), LocalNetError> {
     let all = format!("{CONF}/all/rp_filter");
     let strict = read(&all)?;

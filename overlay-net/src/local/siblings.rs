@@ -1,7 +1,8 @@
 //! Coordinates several daemons in one network namespace: they choose subnets one at a time, and
 //! clean up after dead daemons.
 //!
-//! They share no file. A bridge's alias names its daemon and that daemon's data root.
+//! The daemons share no file. Instead, each bridge's link alias names its daemon and that daemon's
+//! data root.
 
 use super::error::LocalNetError;
 use super::{LocalNet, links};
@@ -16,7 +17,7 @@ const NAMESPACE: &str = "/proc/thread-self/ns/net";
 /// The longest wait for the lock. Any user can take it, so the wait must be bounded.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 const TURN_PAUSE: Duration = Duration::from_millis(5);
-/// Bytes of a data root that fit into a link's alias.
+/// The maximum length in bytes of a data root path that fits into a link's alias.
 const HOME_BYTES_MAX: usize = 220;
 
 /// A lock on the network namespace. While it is held, no other daemon chooses a subnet or a member
@@ -32,8 +33,8 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// Takes a shared lock on the instance's byte of the network namespace. The kernel drops it
-    /// with the process.
+    /// Takes a shared byte-range lock on the network namespace's file, on the byte that represents
+    /// this instance. The kernel releases the lock when the process exits.
     ///
     /// # Errors
     /// `/proc` is not mounted, or the kernel is out of locks.
@@ -83,9 +84,10 @@ impl Turn {
 }
 
 impl LocalNet {
-    /// The alias of this instance's bridges.
+    /// Returns the link alias that identifies this instance as the owner of its bridges.
     pub(super) fn owner_note(&self, movable: bool) -> String {
-        // A data root that can't be recorded is replaced by `/`, which never counts as gone.
+        // If the data root's path can't be stored in the alias, store `/` instead. That path always
+        // exists, so the data root never appears to have been removed.
         let home = self
             .policy
             .home
@@ -118,7 +120,7 @@ impl LocalNet {
             tracing::info!(
                 bridge = link.name,
                 data_root = home,
-                "removing the bridge of a daemon that is gone"
+                "removing a bridge that another daemon left behind"
             );
             links::delete(&self.netlink, &link.name, link.index).await?;
             removed.push(link.index);

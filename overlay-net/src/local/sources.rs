@@ -20,18 +20,19 @@ use std::net::{IpAddr, Ipv4Addr};
 // contain the matching pairs of link group and address, one hexadecimal digit at a time.
 const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
-/// Link . hardware address → the link's own chain.
+/// The name of the map from a link name and a hardware address to that link's own chain.
 const SENDERS: &str = "senders";
 // These exact types are required, or `nft` could not reload a ruleset that it has saved.
 const GROUP: (u32, u32) = (35, 4);
 const MAC: (u32, u32) = (9, 6);
 const LINK_NAME: (u32, u32) = (41, 16);
-/// Runs before br_netfilter.
+/// The chain's priority, which makes it run before `br_netfilter`.
 const PRIORITY: i32 = -300;
 const IPV4: [u8; 2] = [0x08, 0x00];
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV6: [u8; 2] = [0x86, 0xdd];
-/// Each Ethernet type of IPv4, with the offset of the sender's address in its header.
+/// The Ethernet types that carry IPv4 addresses (IPv4 and ARP), each with the offset of the
+/// sender's address in its header.
 const PROTOCOLS: [([u8; 2], u32); 2] = [(IPV4, 12), (ARP, 14)];
 const MAC_PREFIX: [u8; 2] = [0x02, 0x42];
 
@@ -45,7 +46,7 @@ pub(super) fn link_group(address: Option<IpAddr>) -> u32 {
     }
 }
 
-/// The sets that containers add to.
+/// Returns a model that defines the sets to which containers' elements are added.
 pub(super) fn sets() -> Model {
     let mut sets = Sets(BTreeMap::new());
     sets.define(SENDERS, SetDefinition::of(joined(LINK_NAME, MAC)).to(SetValue::Verdict));
@@ -67,7 +68,7 @@ pub(super) fn add(model: &mut Model, rules: &ContainerRules) {
     model.sets = sets.0;
 }
 
-/// The table without any container.
+/// Returns the table before any container is added.
 pub(super) fn table(tag: &InstanceTag) -> Model {
     let mut sets = Sets(sets().sets);
     sets.define(OWN_IP, SetDefinition::of(joined(GROUP, Family::V4.key())));
@@ -132,7 +133,7 @@ fn sender_rules(sender: &Sender) -> Vec<Rule> {
         rules.extend(PROTOCOLS.map(|(protocol, offset)| from(protocol, offset, address)));
     }
     if !ipv6.is_empty() {
-        // The link-local address that the kernel derives.
+        // Also allow the link-local address that the kernel derives from the hardware address.
         let [a, b, c, d, e, f] = sender.mac;
         ipv6.push(vec![0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
         let icmp = |kind| {

@@ -7,13 +7,13 @@ use crate::netd::NetdError;
 /// Why the mesh is not in the desired state.
 #[derive(Debug, thiserror::Error)]
 pub enum MeshError {
-    /// The node's keys could not be made, read or stored.
+    /// The node's keys could not be generated, read or stored.
     #[error("failed to save the node's WireGuard keys")]
     Keys(#[from] KeyError),
     /// An operation on the userspace device failed.
     #[error("failed to {action} the userspace WireGuard device")]
     Userspace {
-        /// `make`, `configure`, `read`, `remove`.
+        /// The operation that failed: `make`, `configure`, `read` or `remove`.
         action: &'static str,
         #[source]
         err: NetdError,
@@ -21,7 +21,7 @@ pub enum MeshError {
     /// An operation on the kernel's device failed.
     #[error("failed to {action} the kernel's WireGuard device")]
     Kernel {
-        /// `make`, `configure`, `read`, `remove`.
+        /// The operation that failed: `make`, `configure`, `read` or `remove`.
         action: &'static str,
         #[source]
         err: Box<dyn std::error::Error + Send + Sync>,

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The key of a peer that exists only to be removed. Nobody has its private key.
+/// The public key of a temporary peer. Addresses are deleted by moving them to this peer and then
+/// removing it. Nobody has its private key.
 const BIN_KEY: [u8; 32] = [0x53; 32];
 
 /// Why an operation on the kernel's device failed.
@@ -165,8 +166,8 @@ impl KernelDevice {
         Ok(())
     }
 
-    /// The changes that give the device the `wanted` peers. Also updates `moved`. If `found` is
-    /// `None`, the device is assumed to have the peers that were last configured.
+    /// Returns the changes that configure the device with the `wanted` peers. Also updates `moved`.
+    /// If `found` is `None`, the device is assumed to have the peers that were last configured.
     fn changes_to(
         &mut self,
         wanted: &BTreeMap<NodeId, DevicePeer>,
@@ -236,8 +237,8 @@ impl KernelDevice {
         Ok(())
     }
 
-    /// The drops that the kernel counts: packets whose source address is not their sender's. It
-    /// drops replayed packets silently.
+    /// Returns the drop counters that the kernel provides. It counts packets whose source address
+    /// does not belong to the sending peer, but not replayed packets.
     async fn drops(&self) -> Result<BTreeMap<String, u64>, KernelError> {
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         let found = netlink.link().get().match_name(self.name.clone()).execute();
@@ -278,7 +279,7 @@ fn moved_to_next_key(
     })
 }
 
-/// The changes for a device that was configured with `before`.
+/// Returns the changes that take a device from the known configuration `before` to `after`.
 fn changes_of_known(
     before: &BTreeMap<[u8; 32], KeyPeer>,
     after: BTreeMap<[u8; 32], KeyPeer>,
@@ -296,7 +297,8 @@ fn changes_of_known(
     changes
 }
 
-/// The changes for a device that another process configured.
+/// Returns the changes that take a device to `after` if another process configured it. `found` has
+/// the peers that were read from the device.
 fn changes_of_unknown(
     found: &BTreeMap<[u8; 32], ReadPeer>,
     after: BTreeMap<[u8; 32], KeyPeer>,

@@ -1,4 +1,5 @@
-//! The node's private keys: made on the node, kept in one file, never disclosed.
+//! The node's private WireGuard keys. They are generated on the node, stored in one file, and never
+//! disclosed.
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 use rand::TryRng;
@@ -14,12 +15,12 @@ use std::path::{Path, PathBuf};
 /// Name of the file.
 const FILE: &str = "wireguard.key";
 
-/// Why the keys could not be kept.
+/// An error from generating, reading or storing the keys.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     #[error("failed to {action} `{}`", path.display())]
     File {
-        /// `read`, `write`, `remove`.
+        /// The operation that failed: `read`, `write` or `remove`.
         action: &'static str,
         path: PathBuf,
         #[source]
@@ -31,7 +32,7 @@ pub enum KeyError {
         #[source]
         err: CodecError,
     },
-    /// No random numbers.
+    /// The random number generator failed.
     #[error("the system's random source failed")]
     Random,
 }
@@ -42,7 +43,7 @@ enum KeyFile {
     V1(KeyRecord),
 }
 
-/// The keys, and the port that peers know.
+/// The node's private keys, and the UDP port at which its peers last reached it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyRecord {
     pub(super) current: Redacted<[u8; 32]>,
@@ -111,7 +112,7 @@ impl Keys {
         self.record.next.as_ref().map(public_of)
     }
 
-    /// Remembers the port.
+    /// Saves the UDP port in the key file.
     pub(super) fn set_port(&mut self, port: u16) -> Result<(), KeyError> {
         if self.record.port == port {
             return Ok(());
@@ -120,7 +121,7 @@ impl Keys {
         self.replace(record)
     }
 
-    /// Makes the key that is to be used next, unless there is one.
+    /// Generates the next key, unless it already exists.
     pub(super) fn prepare(&mut self) -> Result<(), KeyError> {
         if self.record.next.is_some() {
             return Ok(());
@@ -129,7 +130,7 @@ impl Keys {
         self.replace(record)
     }
 
-    /// Begins to use the next key.
+    /// Makes the next key the current key.
     pub(super) fn switch(&mut self) -> Result<(), KeyError> {
         let Some(next) = self.record.next.clone() else {
             return Ok(());

@@ -1,9 +1,9 @@
 //! The encrypted mesh between nodes: one WireGuard device per node.
 //!
-//! [`Mesh`] makes the node's keys and its device, in the kernel if that supports WireGuard, and
-//! otherwise in `shoal netd`. It receives the whole mesh for each version of the network state, and
-//! sends the device the differences. It does not manage the device's addresses and routes, and adds
-//! only the peers that it is given.
+//! [`Mesh`] generates the node's keys and creates its device, in the kernel if that supports
+//! WireGuard, and otherwise in `shoal netd`. It receives the whole mesh for each version of the
+//! network state, and applies the differences to the device. It does not manage the device's
+//! addresses and routes, and adds only the peers that it is given.
 
 mod backend;
 mod choice;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use worker::{Message, Worker};
 
-/// Messages that may wait for the mesh's worker.
+/// The maximum number of messages queued for the mesh's worker.
 const MESSAGES_MAX: usize = 64;
 
 /// The mesh of one node. Cheap to clone. The device remains after the last clone is dropped.
@@ -87,7 +87,7 @@ impl Mesh {
         }
     }
 
-    /// Makes a new key and announces it; it is used once every node knows it.
+    /// Generates a new key and announces it. The key is used once every node has received it.
     ///
     /// # Errors
     /// Fails if the new key can't be saved.
@@ -103,7 +103,8 @@ impl Mesh {
         self.ask(Message::Peers).await?
     }
 
-    /// Packets that the device dropped, by reason. The kernel's device counts only some.
+    /// Returns the number of packets that the device dropped, by reason. The kernel's device does
+    /// not count all drops.
     ///
     /// # Errors
     /// When the device can't be queried.
@@ -111,7 +112,7 @@ impl Mesh {
         self.ask(Message::Drops).await?
     }
 
-    /// Removes the device. The key stays.
+    /// Removes the device, but keeps the key.
     ///
     /// # Errors
     /// When the device refuses.

@@ -96,12 +96,13 @@ impl LastReceived {
 #[derive(Debug)]
 pub(super) struct Paths {
     searches: BTreeMap<NodeId, Search>,
-    /// The previous daemon's detours, which are kept until the first plan arrives.
+    /// The paths that the previous daemon had found to peers that were not reachable at their first
+    /// address. They are kept until the first plan arrives.
     recalled: BTreeMap<NodeId, Detour>,
 }
 
 impl Paths {
-    /// Paths that begin with the previous daemon's [`Self::detours`].
+    /// Creates the path state from the previous daemon's [`Self::detours`].
     pub(super) fn resume(recalled: BTreeMap<NodeId, Detour>) -> Self {
         Self { searches: BTreeMap::new(), recalled }
     }
@@ -162,7 +163,7 @@ impl Paths {
         }
     }
 
-    /// How packets to a peer travel.
+    /// Returns the path that packets to a peer currently take.
     pub(super) fn path(&self, node: NodeId) -> PeerPath {
         match self.searches.get(&node) {
             Some(Search { relay: Some(relay), .. }) => PeerPath::Relay(*relay),
@@ -272,15 +273,16 @@ mod tests {
         assert!(update.set.keys().eq([&RELAY]), "{update:?}");
     }
 
-    /// Both peers have a session. The counters are those of the far one.
+    /// Returns a device status in which both peers have a WireGuard session. The counters are those
+    /// of the peer `FAR`.
     fn status(rx_bytes: u64, tx_bytes: u64) -> DeviceStatus {
         let idle = DevicePeerStatus { handshake_age_ms: Some(0), ..DevicePeerStatus::default() };
         let far = DevicePeerStatus { rx_bytes, tx_bytes, ..idle.clone() };
         DeviceStatus { peers: [(RELAY, idle), (FAR, far)].into(), drops: BTreeMap::new() }
     }
 
-    /// The direct way broke during a session, the relay took over, and the daemon restarted with
-    /// `next`.
+    /// Simulates a direct path that breaks so that the relay takes over, followed by a daemon
+    /// restart with the plan `next`. Returns the resumed state and the current time.
     fn restarted(next: &MeshPlan) -> (Paths, Instant) {
         let mut paths = Paths::resume(BTreeMap::new());
         let start = Instant::now();

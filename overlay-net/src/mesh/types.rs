@@ -13,13 +13,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// MTU inside the mesh over a path of 1,500 bytes: WireGuard over IPv6 takes 80 of them.
+/// The MTU inside the mesh for a path MTU of 1,500 bytes. WireGuard over IPv6 adds 80 bytes of
+/// headers.
 pub const MESH_MTU: u32 = 1_420;
 
 /// Settings for starting a mesh.
 #[derive(Debug, Clone)]
 pub struct MeshOptions {
-    /// Marks the device: see [`device_name`].
+    /// The instance's tag, which is part of the device's name. See [`device_name`].
     pub instance: InstanceTag,
     /// The directory for certificates and keys. The mesh stores `wireguard.key` there.
     pub certs_dir: PathBuf,
@@ -35,7 +36,7 @@ pub struct MeshOptions {
     pub mtu: u32,
     /// The process that holds the userspace device.
     pub netd: Netd,
-    /// Where the paths to peers are kept for the next daemon.
+    /// The file in which the paths to peers are saved, for use after a daemon restart.
     pub memory: Memory,
 }
 
@@ -84,7 +85,7 @@ pub struct MeshPeer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshPeerStatus {
     pub node_id: NodeId,
-    /// How packets travel.
+    /// The path that packets to the peer take.
     pub path: PeerPath,
     /// The address that the peer's packets last came from, or else the one that is being tried.
     pub endpoint: Option<SocketAddr>,

@@ -28,7 +28,7 @@ pub(super) struct KeyPeer {
     pub(super) allowed: BTreeSet<IpNet>,
 }
 
-/// One update's change to a peer.
+/// A change to one peer, as part of an update.
 pub(super) enum Change {
     Remove,
     /// Adds addresses to the peer, moving them from other peers if necessary, and keeps its
@@ -42,11 +42,12 @@ pub(super) enum Change {
     },
 }
 
-/// Gives the device its key and its port; 0 is any port. A changed key ends all sessions.
+/// Sets the device's private key and listen port. Port 0 means any free port. Changing the key ends
+/// all WireGuard sessions.
 pub(super) fn set_identity(name: &str, key: &Redacted<[u8; 32]>, port: u16) -> io::Result<()> {
     let before = read_device(name)?;
-    // The port is also set if it is zero. Otherwise the kernel would try the earlier port again,
-    // which has turned out to be taken.
+    // Set the port even if it is zero. Otherwise the kernel would retry the previous port, which is
+    // in use by another process.
     set(name, vec![DeviceAttribute::PrivateKey(key.0), DeviceAttribute::ListenPort(port)])?;
     match before.private_key {
         Some(known) if known.0 == key.0 => Ok(()),
@@ -54,14 +55,15 @@ pub(super) fn set_identity(name: &str, key: &Redacted<[u8; 32]>, port: u16) -> i
     }
 }
 
-/// Makes these changes.
+/// Applies `changes` to the device's peers.
 pub(super) fn write_peers(name: &str, changes: &[([u8; 32], Change)]) -> io::Result<()> {
     set_peers(name, changes.iter().flat_map(|(key, change)| entries_of(*key, change)).collect())
 }
 
-/// Starts a handshake with every peer. Changing the key ends all sessions, and the kernel starts a
-/// new session only when it has something to send. So it would miss a peer that changed its key at
-/// the same time, and whose addresses are still assigned to its old key.
+/// Starts a handshake with every peer that has a keepalive. Changing the key ends all WireGuard
+/// sessions, and the kernel starts a new one only when it has something to send. Without this, it
+/// would not reconnect to a peer that changed its key at the same time, and whose addresses are
+/// still assigned to its old key.
 fn greet(name: &str, peers: &BTreeMap<[u8; 32], ReadPeer>) -> io::Result<()> {
     // Turning the keepalive on sends a packet at once.
     for is_on in [false, true] {

@@ -16,16 +16,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// How often the peers are checked.
 const TICK: Duration = Duration::from_secs(1);
-/// How often peers are checked while one changes its key, if the device can't detect the switch by
-/// itself.
+/// How often peers are checked while one of them rotates its key, if the device can't detect the
+/// switch automatically.
 const TICK_DURING_CHANGE: Duration = Duration::from_millis(100);
 /// Time between the key changes of two nodes with kernel devices; longer than a handshake.
 const SWITCH_TURN: Duration = Duration::from_millis(100);
 /// The number of time slots in which nodes take turns to change their keys. Further nodes share
 /// slots, so that the last one stays well within its lease.
 const SWITCH_TURNS_MAX: usize = 8;
-/// The largest step back of the wall clock that needs no new key. Such a step delays a handshake by
-/// no more than one of its retries.
+/// The largest backward jump of the wall clock that does not require a new key. Such a jump delays
+/// a handshake by at most one retry.
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(5);
 
 type Answer<T> = oneshot::Sender<Result<T, MeshError>>;
@@ -183,7 +183,7 @@ impl Worker {
         }
     }
 
-    /// Uses the next key once every node knows it.
+    /// Switches to the next key once every node has received it.
     async fn switch_if_known(&mut self) -> Result<(), MeshError> {
         if self.announced_in.is_none_or(|version| self.confirmed < version) {
             return Ok(());
@@ -192,7 +192,7 @@ impl Worker {
         if matches!(self.backend, Backend::Kernel(_)) {
             tokio::time::sleep(SWITCH_TURN * self.switch_turn()).await;
         }
-        // The file is written first, so that a key that was used is never forgotten.
+        // Write the key file first, so that a key that has been used is never lost.
         self.keep_keys(Keys::switch).await?;
         let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
         // The new key is announced only at this point. Peers that learn of it discard the old key,
@@ -219,7 +219,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Changes the key file, which is synced to the disk.
+    /// Applies a change to the keys, and syncs the key file to disk.
     async fn keep_keys(
         &mut self,
         change: impl FnOnce(&mut Keys) -> Result<(), super::KeyError> + Send + 'static,
@@ -304,7 +304,7 @@ impl Worker {
     async fn follow_clock(&mut self) -> Result<(), MeshError> {
         let jump = self.clock.look(SystemTime::now().into(), self.started.elapsed());
         if let Some(Jump::Back(step)) = jump.filter(|_| !self.backend.is_userspace()) {
-            tracing::warn!(?step, "the clock was set back, so the node changes its WireGuard key");
+            tracing::warn!(?step, "the clock was set back; rotating the node's WireGuard key");
             self.needs_key = true;
         }
         if self.needs_key {
@@ -342,7 +342,8 @@ impl Worker {
     }
 }
 
-/// Creates the device with the key in use, or gives it that key, and returns its port.
+/// Creates the device with the current key, or sets that key on the existing device. Returns the
+/// device's port.
 async fn make_device(
     backend: &mut Backend,
     options: &MeshOptions,

@@ -54,7 +54,7 @@ pub enum NetdError {
     /// netd was started, but did not become ready. Its log says why.
     #[error("netd did not become ready; see `{}`", log.display())]
     NotReady { log: PathBuf },
-    /// The exchange on netd's socket failed.
+    /// Communication over netd's socket failed.
     #[error("failed to talk to netd at `{}`", path.display())]
     Talk {
         path: PathBuf,
@@ -62,14 +62,14 @@ pub enum NetdError {
         err: FrameError,
     },
     /// netd exited before it answered. A new one is started.
-    #[error("netd exited before it answered")]
+    #[error("netd exited before it responded")]
     Lost,
-    /// No answer in time.
-    #[error("netd did not answer within {} s", CALL_TIMEOUT.as_secs())]
+    /// The request timed out.
+    #[error("netd did not respond within {} s", CALL_TIMEOUT.as_secs())]
     Timeout,
     #[error("netd refused the request")]
     Refused(#[source] Refusal),
-    /// netd's reply does not fit the request.
+    /// netd's reply does not match the type of the request.
     #[error("netd sent an unexpected response")]
     Confused,
     /// netd was stopped on request.
@@ -267,14 +267,15 @@ async fn write(to: &mut OwnedWriteHalf, number: u64, body: NetdRequest) -> Resul
 
 /// Connects to the running netd or to a newly started one, and completes the protocol handshake.
 async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError> {
-    // The engine and the overlay each keep a connection. Only one of them may start the process.
+    // This lock ensures that netd is started only once, because the engine and the overlay each
+    // open their own connection.
     static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _starting = STARTING.lock().await;
     let start = Instant::now();
     loop {
         match try_connect_or_spawn(options).await {
-            // A netd that is exiting does not respond to the handshake, but still holds the lock
-            // that a new netd needs.
+            // Retry for a while. A netd that is exiting does not respond to the handshake, but
+            // still holds the lock that a new netd needs.
             Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. })
                 if start.elapsed() < EXIT_WAIT_MAX =>
             {
@@ -355,8 +356,8 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     let log_file =
         std::fs::OpenOptions::new().create(true).append(true).open(&log).map_err(failed)?;
     let mut child = Command::new(&options.exe)
-        // The name is fixed, because a program called `dockerd` runs the daemon whatever its
-        // arguments say.
+        // Always pass `shoal` as the program name. Under the name `dockerd`, this binary would run
+        // the daemon regardless of its arguments.
         .arg0("shoal")
         .arg("netd")
         .arg("--run-root")

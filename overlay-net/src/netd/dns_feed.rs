@@ -69,7 +69,8 @@ impl Names {
         for _ in 0..PUSHES_MAX {
             let generation = *watch.borrow();
             let is_new = told.generation != Some(generation);
-            // After a push that fails halfway or is cancelled, netd's state is unknown.
+            // Mark netd's state as unknown for the duration of the push, in case the push fails
+            // halfway or is cancelled.
             told.generation = None;
             let [before, table] = if is_new {
                 [DnsTable::default(), DnsTable::of(state, outlook)]
@@ -145,7 +146,7 @@ impl Names {
         self.open_all().await
     }
 
-    /// The outcomes of containers' queries.
+    /// Returns the counters of containers' DNS queries, by outcome.
     ///
     /// # Errors
     /// When netd does not answer.
@@ -168,7 +169,8 @@ impl Names {
             match self.send_open(resolver).await {
                 Ok(()) => {}
                 Err(NetdError::Refused(err)) => {
-                    tracing::warn!(container_id = %id, %err, "a container has no resolver");
+                    tracing::warn!(container_id = %id, %err, "failed to open a container's DNS \
+                         resolver");
                 }
                 Err(err) => return Err(err),
             }
@@ -201,13 +203,13 @@ impl Names {
             Err(NetdError::Lost) => {
                 if self.hang_ups.fetch_add(1, Ordering::Relaxed) + 1 == HANG_UPS_MAX {
                     tracing::warn!(
-                        "netd is too old for host names and stacks: end the `shoal netd` process, \
-                         and restart the daemon"
+                        "netd is too old to resolve names by host name and stack: stop the `shoal \
+                         netd` process, and restart the daemon"
                     );
                 }
             }
             Err(NetdError::Refused(err)) => {
-                tracing::warn!(%err, "netd does not answer by host names and stacks");
+                tracing::warn!(%err, "netd refused the DNS records for host names and stacks");
             }
             Err(err) => return Err(err),
         }

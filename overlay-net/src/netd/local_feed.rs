@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{RwLock, watch};
 
-/// Tells netd what the containers in local networks need. netd is started when the first container
-/// needs it.
+/// Sends netd the configuration for the containers in local networks. netd is started when the
+/// first container needs it.
 pub struct LocalFeed {
     options: NetdOptions,
     wanted: Mutex<BTreeMap<ContainerId, LocalNeeds>>,
@@ -42,7 +42,8 @@ impl LocalFeed {
         self.connect().await
     }
 
-    /// Changes what one container needs. Calls for one container must not overlap.
+    /// Updates the services that netd provides to one container. Calls for the same container must
+    /// not overlap.
     ///
     /// # Errors
     /// When netd refuses or does not start. The next netd still receives the change.
@@ -90,7 +91,7 @@ impl LocalFeed {
         std::fs::write(self.marker(), [])
             .map_err(|err| NetdError::Spawn { exe: self.options.exe.clone(), err })?;
         let netd = match Netd::start(self.options.clone()).await {
-            // An idle netd was just exiting, so start another.
+            // The netd that we reached was idle and just exiting, so start another.
             Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. }) => {
                 Netd::start(self.options.clone()).await?
             }
@@ -107,7 +108,10 @@ impl LocalFeed {
         requests.extend(wanted.into_iter().map(|(id, needs)| NetdRequest::Local(id, needs)));
         for request in requests {
             let Err(err) = netd.execute(request).await else { continue };
-            tracing::warn!(err = chain(&err), "a container lacks its resolver or its IPv6 ports");
+            tracing::warn!(
+                err = chain(&err),
+                "failed to set up a container's DNS resolver or its IPv6 ports"
+            );
             if !matches!(err, NetdError::Refused(_)) {
                 return;
             }

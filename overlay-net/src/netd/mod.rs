@@ -25,7 +25,7 @@ use shoal_model::primitives::error::chain;
 
 /// Name of the control socket below the run root.
 pub const SOCKET: &str = "netd.sock";
-/// Name of the file whose lock says that a netd runs.
+/// The name of the lock file. A running netd holds the lock on it.
 const LOCK: &str = "netd.lock";
 /// The line that netd prints once its socket exists.
 const READY_LINE: &[u8; 6] = b"ready\n";

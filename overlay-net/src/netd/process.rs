@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How often netd looks whether its run root is still there.
+/// How often netd checks that its run root still exists.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The arguments of the netd process.
@@ -30,7 +30,7 @@ pub enum NetdMainError {
     /// A file or a socket could not be opened.
     #[error("failed to {action} `{}`", path.display())]
     File {
-        /// `open`, `lock`, `listen at`.
+        /// The operation that failed: `open`, `lock` or `listen at`.
         action: &'static str,
         path: PathBuf,
         #[source]
@@ -109,7 +109,8 @@ async fn serve(run_root: &Path) -> Result<(), NetdMainError> {
     tokio::select! {
         () = server.accept(listener) => tracing::info!("netd was asked to exit"),
         _ = terminate.recv() => tracing::info!("netd was terminated"),
-        () = gone(&path, inode) => tracing::info!("netd is exiting: its run root is gone"),
+        () = gone(&path, inode) => tracing::info!("netd is exiting: its run root directory no \
+             longer exists"),
     }
     server.end().await;
     match fs::remove_file(&path) {

@@ -84,9 +84,10 @@ pub enum NetdRequest {
     /// Makes netd exit, which also removes the device. If netd is still serving the engine, it
     /// keeps running and only discards the cluster's state.
     Stop,
-    /// Replaces the engine's needs for a container.
+    /// Sets the services that netd provides to one of the engine's containers, replacing the
+    /// previous ones.
     Local(ContainerId, LocalNeeds),
-    /// Discards the engine's needs for all containers except these.
+    /// Stops providing services to all of the engine's containers except these.
     LocalOnly(Vec<ContainerId>),
     /// Updates the stacks and host names of services. It is sent before the [`Self::DnsTable`] that
     /// contains those services' other names.
@@ -104,7 +105,8 @@ pub struct LocalNeeds {
     pub proxies: Vec<ProxySpec>,
 }
 
-/// A protocol, an IPv6 address of the host, and where its traffic goes.
+/// The specification of a proxy: the protocol, the host's IPv6 address to listen on, and the
+/// address to forward to.
 pub type ProxySpec = (shoal_model::spec::Protocol, SocketAddr, SocketAddr);
 
 /// A reply from netd.
@@ -112,7 +114,7 @@ pub type ProxySpec = (shoal_model::spec::Protocol, SocketAddr, SocketAddr);
 pub enum NetdReply {
     /// The request succeeded.
     Done,
-    /// The device is there.
+    /// The device exists, and has these properties.
     Device(DeviceInfo),
     /// The reply to [`NetdRequest::DeviceStatus`].
     Status(DeviceStatus),
@@ -143,7 +145,7 @@ pub struct DeviceSpec {
     pub name: String,
     /// The node's private key.
     pub private_key: Redacted<[u8; 32]>,
-    /// UDP port; 0: any.
+    /// The UDP port, or 0 for any free port.
     pub port: u16,
     /// MTU in bytes.
     pub mtu: u32,
@@ -159,7 +161,8 @@ pub struct DeviceInfo {
 /// A change of a device's peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PeerUpdate {
-    /// Peers that are not in `set` are removed, with their sessions.
+    /// Whether `set` lists all peers. If so, all other peers are removed, with their WireGuard
+    /// sessions.
     pub complete: bool,
     /// Peers that are added or changed.
     pub set: BTreeMap<NodeId, DevicePeer>,
@@ -201,7 +204,7 @@ pub struct DeviceStatus {
 /// The status of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DevicePeerStatus {
-    /// The key of the youngest session.
+    /// The public key used by the most recent WireGuard session.
     pub public_key: [u8; 32],
     /// The address that the peer's packets last came from, or else the one that is being tried.
     pub endpoint: Option<SocketAddr>,
@@ -223,12 +226,12 @@ pub enum FrameError {
     /// The peer is not a netd or a daemon.
     #[error("a frame does not start with version {FRAMING_VERSION}")]
     Framing,
-    /// The value is not understood.
+    /// The value could not be encoded or decoded.
     #[error("failed to decode a frame")]
     Codec(#[source] CodecError),
 }
 
-/// The bytes of a frame.
+/// Encodes a value as a frame.
 ///
 /// # Errors
 /// When it is too large.
@@ -267,7 +270,8 @@ pub(super) async fn receive<T: DeserializeOwned>(
     bytes.map(|bytes| plain::decode(&bytes).map_err(FrameError::Codec)).transpose()
 }
 
-/// Like [`receive`], but an unknown body is `None` and leaves the connection usable.
+/// Like [`receive`], but returns a body that can't be decoded as `None`, and leaves the connection
+/// usable.
 pub(super) async fn receive_numbered<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> Result<Option<Frame<Option<T>>>, FrameError> {
@@ -278,7 +282,7 @@ pub(super) async fn receive_numbered<T: DeserializeOwned>(
     Ok(Some(Frame { number, body: plain::decode(body).ok() }))
 }
 
-/// The reply that stands for an unknown request or reply.
+/// Returns the refusal that is used when a request or a reply is unknown to this version.
 pub(super) fn unsupported() -> NetdReply {
     let reason = "netd and the daemon are different versions, and only one knows this message: \
                   end the `shoal netd` process, and the daemon starts its own";

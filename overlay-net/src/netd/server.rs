@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 16;
 /// The maximum number of concurrent requests on one connection.
 const REQUESTS_MAX: usize = 64;
 
-/// How long connections may take to end.
+/// How long an exiting netd waits for its connections to close.
 const FAREWELL: Duration = Duration::from_millis(200);
 
 /// State shared by all connections.
@@ -52,7 +52,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Must be called within a tokio runtime.
+    /// Creates the server. Must be called within a tokio runtime.
     pub(super) fn new() -> Self {
         let dns = DnsServer::start(DnsServerOptions {
             host_resolv_conf: PathBuf::from("/etc/resolv.conf"),
@@ -137,8 +137,8 @@ async fn converse(core: Arc<Core>, stream: UnixStream) -> Result<(), protocol::F
     };
     protocol::send(&mut writer, &welcome).await?;
     if hello.protocol != PROTOCOL_VERSION {
-        // The daemon decides whether to replace this process. Until then, the connection stays
-        // open.
+        // The protocol versions differ. Keep the connection open while the daemon decides whether
+        // to replace this process.
         protocol::receive::<Hello>(&mut reader).await?;
         return Ok(());
     }

@@ -10,17 +10,17 @@ impl Attrs {
         self
     }
 
-    /// A 32-bit number in network order, as nf_tables wants all its numbers.
+    /// Appends a 32-bit number in network byte order, which `nf_tables` requires for all numbers.
     pub(crate) fn be32(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
 
-    /// A 64-bit number in network order.
+    /// Appends a 64-bit number in network byte order.
     pub(crate) fn be64(self, kind: u16, value: u64) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
 
-    /// A string with its terminating zero.
+    /// Appends a NUL-terminated string.
     pub(crate) fn text(mut self, kind: u16, value: &str) -> Self {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);

@@ -42,7 +42,7 @@ pub(crate) enum ChainKind {
     Route,
 }
 
-/// Where a base chain is hooked in.
+/// The netfilter hook that a base chain is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChainHook {
     Prerouting,
@@ -97,7 +97,7 @@ impl Batch {
         self.message(MSG_NEWTABLE, NLM_F_CREATE, attrs, "add table".to_owned());
     }
 
-    /// Removes the table with all that is in it.
+    /// Removes the table and all of its contents.
     pub(crate) fn delete_table(&mut self) {
         let attrs = Attrs::default().text(1, &self.table);
         self.message(MSG_DELTABLE, 0, attrs, "delete table".to_owned());
@@ -245,7 +245,7 @@ impl Batch {
         }
     }
 
-    /// Whether nothing is to be done.
+    /// Whether the transaction contains no changes.
     pub(crate) fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }

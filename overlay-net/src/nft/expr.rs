@@ -27,7 +27,7 @@ pub(crate) enum Meta {
     OutputGroup = 22,
 }
 
-/// How a rule ends.
+/// The action that ends a rule, such as accept or drop.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PacketVerdict {
     Accept,
@@ -74,12 +74,12 @@ impl Expr {
         Self::new("meta", Attrs::default().be32(1, register).be32(2, key as u32))
     }
 
-    /// Bytes of the network header.
+    /// Loads `length` bytes at `offset` in the network header into `register`.
     pub(crate) fn network_header(offset: u32, length: u32, register: u32) -> Self {
         Self::payload(1, offset, length, register)
     }
 
-    /// Bytes of the transport header.
+    /// Loads `length` bytes at `offset` in the transport header into `register`.
     pub(crate) fn transport_header(offset: u32, length: u32, register: u32) -> Self {
         Self::payload(2, offset, length, register)
     }
@@ -117,7 +117,7 @@ impl Expr {
         Self::compare(CMP_NEQ, register, value)
     }
 
-    /// Keeps the bits of `mask`.
+    /// Applies a bitwise AND with `mask` to `register`.
     pub(crate) fn mask(register: u32, mask: &[u8]) -> Self {
         let length = u32::try_from(mask.len()).unwrap_or(u32::MAX);
         let data = Attrs::default()
@@ -129,13 +129,13 @@ impl Expr {
         Self::new("bitwise", data)
     }
 
-    /// Connection tracking state or status bits (32 bits, host order): `NFT_CT_STATE` 0,
-    /// `NFT_CT_STATUS` 2.
+    /// Loads the connection tracking state or status bits (32 bits, host order). `key` is 0 for
+    /// `NFT_CT_STATE`, or 2 for `NFT_CT_STATUS`.
     pub(super) fn conntrack(key: u32, register: u32) -> Self {
         Self::new("ct", Attrs::default().be32(1, register).be32(2, key))
     }
 
-    /// Kind of the destination address: `RTN_LOCAL` is 2.
+    /// Loads the route type of the destination address, such as `RTN_LOCAL` (2).
     pub(super) fn destination_kind(register: u32) -> Self {
         const RESULT_ADDRTYPE: u32 = 3;
         const FLAG_DADDR: u32 = 2;
@@ -143,7 +143,8 @@ impl Expr {
         Self::new("fib", data)
     }
 
-    /// `fib daddr . mark oif`: 0 if the destination is local, or has no route.
+    /// Loads the output interface for the destination (`fib daddr . mark oif`), which is 0 if the
+    /// destination is local or has no route.
     pub(super) fn destination_link(register: u32) -> Self {
         const RESULT_OIF: u32 = 1;
         const FLAGS_DADDR_MARK: u32 = 2 | 4;
@@ -151,12 +152,12 @@ impl Expr {
         Self::new("fib", data)
     }
 
-    /// `ct direction`: 0 original, 1 reply.
+    /// Loads `ct direction`, which is 0 for the original direction and 1 for replies.
     pub(crate) fn direction(register: u32) -> Self {
         Self::conntrack(1, register)
     }
 
-    /// Where the connection was first sent to, before NAT.
+    /// Loads the connection's original destination address, before NAT.
     pub(crate) fn original_destination(ipv4: bool, register: u32) -> Self {
         const DST_IP: u32 = 20;
         const DST_IP6: u32 = 22;
@@ -166,14 +167,14 @@ impl Expr {
         Self::new("ct", data)
     }
 
-    /// The port that the connection was first sent to, before NAT.
+    /// Loads the connection's original destination port, before NAT.
     pub(crate) fn original_port(register: u32) -> Self {
         const PROTO_DST: u32 = 12;
         const ORIGINAL: u8 = 0;
         Self::new("ct", Attrs::default().be32(1, register).be32(2, PROTO_DST).bytes(3, &[ORIGINAL]))
     }
 
-    /// An extension of iptables, with its `struct xt_…` as `data`.
+    /// Runs an iptables match extension. `data` is the extension's `struct xt_…`.
     pub(crate) fn iptables_match(name: &str, revision: u32, data: &[u8]) -> Self {
         Self::new("match", Attrs::default().text(1, name).be32(2, revision).bytes(3, data))
     }
@@ -189,7 +190,8 @@ impl Expr {
         Self::new("ct", Attrs::default().be32(2, KEY_MARK).be32(4, register))
     }
 
-    /// `ct original zone set` from a register of two bytes; only before connection tracking.
+    /// Sets the conntrack zone (`ct original zone set`) from two bytes in a register. Valid only
+    /// before connection tracking.
     pub(crate) fn set_original_zone(register: u32) -> Self {
         const KEY_ZONE: u32 = 17;
         const ORIGINAL: u8 = 0;
@@ -203,19 +205,20 @@ impl Expr {
         Self::new("meta", data)
     }
 
-    /// The sender's hardware address, 6 bytes; only where `iiftype` is Ethernet.
+    /// Loads the sender's hardware address, which has 6 bytes. Valid only if `iiftype` is Ethernet.
     pub(crate) fn source_mac(register: u32) -> Self {
         Self::payload(0, 6, 6, register)
     }
 
-    /// A random number below `modulus`.
+    /// Loads a random number below `modulus`.
     pub(crate) fn random(register: u32, modulus: u32) -> Self {
         const NFT_NG_RANDOM: u32 = 1;
         let data = Attrs::default().be32(1, register).be32(2, modulus).be32(3, NFT_NG_RANDOM);
         Self::new("numgen", data)
     }
 
-    /// The hash of `length` bytes from a register, below `modulus`.
+    /// Loads a hash of `length` bytes from the register `source`, reduced to a number below
+    /// `modulus`.
     pub(crate) fn hash(source: u32, length: u32, modulus: u32, register: u32) -> Self {
         let data = Attrs::default()
             .be32(1, source)
@@ -254,7 +257,7 @@ impl Expr {
         expr
     }
 
-    /// Matches a key that is not in a named set. Any other key ends the rule.
+    /// Matches if the key is not in the named set.
     pub(crate) fn absent(set: &str, key_register: u32) -> Self {
         const NFT_LOOKUP_F_INV: u32 = 1;
         let mut expr = Self::lookup(set, key_register, None);
@@ -307,7 +310,7 @@ impl Expr {
         Self::new("nat", data.be32(7, flags))
     }
 
-    /// Counts in a named counter.
+    /// Increments a named counter.
     pub(crate) fn counter(name: &str) -> Self {
         const NFT_OBJECT_COUNTER: u32 = 1;
         let data = Attrs::default().be32(1, NFT_OBJECT_COUNTER).text(2, name);
@@ -362,8 +365,8 @@ impl Expr {
         Self::new("exthdr", data)
     }
 
-    /// Looks a key up in a set; in a map, with `value_register`, loads the value. No match ends the
-    /// rule.
+    /// Looks up a key in a set or map, and loads the map's value into `value_register` if one is
+    /// given. If the key is not found, the rule does not match.
     pub(crate) fn lookup(set: &str, key_register: u32, value_register: Option<u32>) -> Self {
         let mut data = Attrs::default().text(1, set).be32(2, key_register);
         if let Some(register) = value_register {

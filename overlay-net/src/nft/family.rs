@@ -1,9 +1,9 @@
-//! What differs between IPv4 and IPv6 in a rule.
+//! The differences between IPv4 and IPv6 in nftables rules.
 
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// Which address of a packet a rule looks at.
+/// Selects the source or the destination address of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Source,
@@ -57,7 +57,7 @@ impl Family {
         }
     }
 
-    /// Where an address is in the IP header, in bytes.
+    /// Returns the offset in bytes of the source or destination address in the IP header.
     pub(super) const fn offset(self, side: Side) -> u32 {
         match (self, side) {
             (Self::V4, Side::Source) => 12,

@@ -68,7 +68,7 @@ pub(crate) const fn protocol_number(protocol: Protocol) -> u8 {
     }
 }
 
-/// Protocol and port as a key.
+/// Encodes a protocol and a port as a set key.
 pub(crate) fn key_of_port(protocol: Protocol, port: u16) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
     vec![protocol_number(protocol), 0, 0, 0, high, low, 0, 0]

@@ -12,13 +12,14 @@ pub(crate) const GET_RULE: u16 = 10 << 8 | 7;
 pub(crate) const GET_ELEMENTS: u16 = 10 << 8 | 13;
 const GET_GENERATION: u16 = 10 << 8 | 16;
 
-/// A number that changes with every transaction in this network namespace, whoever makes it.
+/// Returns the ruleset's generation number, which changes with every transaction that any program
+/// commits in this network namespace.
 pub(crate) fn generation(session: &mut Session) -> Result<u32, NftError> {
     let answers = session.ask(GET_GENERATION, 0, &Attrs::default()).map_err(NftError::Socket)?;
     Ok(answers.first().map_or(0, |answer| number(answer, &[1])))
 }
 
-/// For each rule of a chain, the names of its expressions.
+/// Reads a chain from the kernel, and returns the names of each rule's expressions.
 fn outlines(family: u8, table: &str, chain: &str) -> Result<Vec<Vec<String>>, NftError> {
     let rules = dump(GET_RULE, family, &Attrs::default().text(1, table).text(2, chain))?;
     let outline = |rule: &Vec<u8>| {
@@ -37,7 +38,7 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
     for (name, chain) in &model.chains {
         let listed = outlines(family, table, name)?.into_iter();
         if !listed.eq(chain.rules.iter().map(|rule| rule.outline())) {
-            found.push(format!("chain `{name}` has other rules"));
+            found.push(format!("chain `{name}` does not have the expected rules"));
         }
     }
     for (name, set) in &model.sets {
@@ -48,7 +49,7 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
             Some(Value::Goto(_) | Value::Jump(_)) | None => (&range.key[..], &[][..]),
         });
         if !wanted.eq(listed) {
-            found.push(format!("set `{name}` has other elements"));
+            found.push(format!("set `{name}` does not have the expected elements"));
         }
     }
     Ok(found)
@@ -84,14 +85,14 @@ pub(crate) fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>,
     }
 }
 
-/// A nested attribute; empty if it is absent.
+/// Returns the nested attribute at `path`, or an empty slice if it is absent.
 pub(crate) fn field<'a>(bytes: &'a [u8], path: &[u16]) -> &'a [u8] {
     path.iter().fold(bytes, |bytes, wanted| {
         attributes(bytes).find(|(kind, _)| kind == wanted).map_or(&[], |(_, value)| value)
     })
 }
 
-/// A nested attribute of 32 bits; zero if it is absent.
+/// Returns the nested 32-bit attribute at `path`, or zero if it is absent.
 pub(crate) fn number(bytes: &[u8], path: &[u16]) -> u32 {
     field(bytes, path).try_into().map_or(0, u32::from_be_bytes)
 }

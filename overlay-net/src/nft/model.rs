@@ -1,11 +1,12 @@
-//! A whole table as data, and the transaction that turns one into another.
+//! A model of a whole nftables table, and the transactions that change a table from one model to
+//! another.
 
 use super::batch::{Batch, ChainHook, ChainKind};
 use super::rule::Rule;
 use super::set::{Element, SetDefinition, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A table, either as desired or as in force.
+/// The contents of an nftables table, either desired or currently applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Model {
     pub(crate) counters: BTreeSet<String>,
@@ -43,7 +44,7 @@ pub(crate) struct ChainModel {
     pub(crate) rules: Vec<Rule>,
 }
 
-/// Where a chain is hooked in.
+/// The settings that attach a base chain to a netfilter hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BaseChain {
     pub(crate) kind: ChainKind,
@@ -113,7 +114,8 @@ impl Model {
         }
     }
 
-    /// Ordered so that no reference dangles: referenced objects are added first and removed last.
+    /// Adds the changes from `self` to `wanted` to `batch`. Referenced objects are added first and
+    /// removed last, so that no reference dangles.
     fn write_changes(&self, wanted: &Self, batch: &mut Batch) {
         for counter in wanted.counters.difference(&self.counters) {
             batch.add_counter(counter);

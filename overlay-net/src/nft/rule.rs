@@ -9,7 +9,8 @@ use ipnet::IpNet;
 /// Length of interface names in nftables: `IFNAMSIZ`.
 pub(crate) const IFNAME_BYTES: usize = 16;
 
-/// A rule: expressions from left to right, with the idioms that our chains use.
+/// An nftables rule: a sequence of expressions, with builder methods for the matches and actions
+/// that our chains use.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Rule(Vec<Expr>);
 
@@ -63,13 +64,13 @@ impl Rule {
             .with(Expr::equals(super::REG0, &RTN_LOCAL.to_ne_bytes()))
     }
 
-    /// `iifgroup`.
+    /// Matches the link group of the input interface (`iifgroup`).
     pub(crate) fn input_group(self, group: u32) -> Self {
         self.with(Expr::meta(Meta::InputGroup, super::REG0))
             .with(Expr::equals(super::REG0, &group.to_ne_bytes()))
     }
 
-    /// `oifgroup`.
+    /// Matches the link group of the output interface (`oifgroup`).
     pub(crate) fn output_group(self, group: u32) -> Self {
         self.with(Expr::meta(Meta::OutputGroup, super::REG0))
             .with(Expr::equals(super::REG0, &group.to_ne_bytes()))
@@ -86,7 +87,7 @@ impl Rule {
             .with(Expr::equals(super::REG0, &[family.number()]))
     }
 
-    /// Loads an address of the packet; only after [`Rule::family`].
+    /// Loads the packet's source or destination address. Valid only after [`Rule::family`].
     pub(crate) fn address(self, family: Family, side: Side, register: u32) -> Self {
         let offset = family.offset(side);
         self.with(Expr::network_header(offset, family.address_bytes(), register))
@@ -112,7 +113,7 @@ impl Rule {
             .with(Expr::differs(super::REG0, &[0; 4]))
     }
 
-    /// `ct direction reply`, or original.
+    /// Matches `ct direction reply` if `reply` is true, and `ct direction original` otherwise.
     pub(crate) fn reply(self, reply: bool) -> Self {
         self.with(Expr::direction(super::REG0)).with(Expr::equals(super::REG0, &[u8::from(reply)]))
     }
@@ -129,7 +130,7 @@ impl Rule {
         self.with(Expr::meta(Meta::L4Proto, super::REG0)).with(Expr::equals(super::REG0, &[number]))
     }
 
-    /// The packet's address is in the network.
+    /// Matches if the packet's address on `side` is in `net`.
     pub(crate) fn address_within(self, side: Side, net: IpNet) -> Self {
         self.family(Family::of_net(&net)).within(side, net)
     }
@@ -146,7 +147,7 @@ impl Rule {
             .with(Expr::equals(super::REG0, &network))
     }
 
-    /// The packet's address is in a named set.
+    /// Matches if the packet's address on `side` is in the named set.
     pub(crate) fn address_in_set(self, family: Family, side: Side, set: &str) -> Self {
         self.family(family).address(family, side, super::REG0).with(Expr::lookup(
             set,
@@ -155,7 +156,8 @@ impl Rule {
         ))
     }
 
-    /// `tcp flags syn / syn,rst tcp option maxseg size set rt mtu`.
+    /// Clamps the TCP MSS to the route's MTU: `tcp flags syn / syn,rst tcp option maxseg size set
+    /// rt mtu`.
     pub(crate) fn clamp_segment(self) -> Self {
         const SYN: u8 = 2;
         const RST: u8 = 4;

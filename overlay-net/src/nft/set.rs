@@ -15,13 +15,14 @@ const TYPE_VERDICT: u32 = 0xffff_ff00;
 pub(crate) struct SetDefinition {
     /// Type and length in bytes of the keys.
     pub(crate) key: (u32, u32),
-    /// The values, in maps.
+    /// The type of the values, if the set is a map.
     pub(crate) value: SetValue,
-    /// Keys are ranges.
+    /// Whether the keys are ranges.
     pub(crate) interval: bool,
-    /// Rules add elements, which expire this many milliseconds after they were last touched.
+    /// If set, the set is dynamic: rules add its elements, and each expires this many milliseconds
+    /// after it was last updated.
     pub(crate) learns_for_ms: Option<u64>,
-    /// Maximum number of elements; `None`: no bound.
+    /// The maximum number of elements, or `None` for no limit.
     pub(crate) size_max: Option<u32>,
 }
 
@@ -72,7 +73,7 @@ impl SetDefinition {
 pub(crate) enum SetValue {
     None,
     Verdict,
-    /// Type and length in bytes.
+    /// A data value, with its nftables type and its length in bytes.
     Data(u32, u32),
 }
 

@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 /// Why the kernel did not accept a transaction. No part of the transaction was applied.
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
-    /// No socket to nf_tables.
+    /// The netlink socket to `nf_tables` failed.
     #[error("failed to talk to nf_tables")]
     Socket(#[source] io::Error),
     /// The kernel refused a step.
@@ -170,7 +170,7 @@ impl Session {
         }
     }
 
-    /// The packets of one counter; `None` if it can't be read.
+    /// Returns the packet count of a named counter, or `None` if it can't be read.
     pub(crate) fn packets(&mut self, family: u8, table: &str, counter: &str) -> Option<u64> {
         let name = Attrs::default().text(1, table).text(2, counter).be32(3, COUNTER);
         let found = self.ask(GET_OBJECT, family, &name).ok()?;
@@ -227,7 +227,7 @@ fn request_on(
     }
 }
 
-/// Kind and value of each attribute.
+/// Iterates over the netlink attributes in `bytes`, yielding the kind and the value of each.
 pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     const KIND_MASK: u16 = 0x3fff;
     std::iter::from_fn(move || {

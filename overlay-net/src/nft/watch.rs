@@ -1,4 +1,4 @@
-//! Notices that a table is gone, as after `nft flush ruleset`.
+//! Detects that a table has been deleted, for example by `nft flush ruleset`.
 //!
 //! This polls instead of subscribing to nftables events. While any process is subscribed to those
 //! events, the kernel allocates 8 KiB for each element of any program's transaction. Loading a

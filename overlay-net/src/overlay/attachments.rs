@@ -29,7 +29,8 @@ pub(super) fn no_network(endpoint: &Endpoint) -> OverlayError {
     OverlayError::NoNetwork { network_id: endpoint.network_id, waited: ATTACH_WAIT }
 }
 
-/// Why the endpoint can't be on the node yet.
+/// Returns an error if `state` still lacks the endpoint's network, or the node's lease for the
+/// endpoint's address.
 pub(super) fn missing(state: &NetState, node: NodeId, endpoint: &Endpoint) -> Option<OverlayError> {
     let network_id = endpoint.network_id;
     if !state.networks.contains_key(&network_id) {

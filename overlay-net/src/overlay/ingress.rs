@@ -152,7 +152,7 @@ mod tests {
         })
     }
 
-    /// A task of service 1, on the node with its own number.
+    /// Returns task `number` of service 1, which runs on the node with the same number.
     fn task(number: u8, in_rotation: bool) -> NetRecord {
         let network_id = NetworkId::from_bits(1);
         let ipv4 = [10, 0, 0, number].into();

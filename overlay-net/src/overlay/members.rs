@@ -1,7 +1,8 @@
 //! Coordinates cluster members that share a network namespace. Each member picks an index,
 //! discovers the others, and cleans up after dead members.
 //!
-//! The members share no file. Each is identified by the alias of its mesh device and tunnel.
+//! The members share no file. Each is identified by the link alias of its mesh device and of its
+//! tunnel.
 
 use super::types::{OverlayError, OverlayOptions};
 use crate::InstanceTag;
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 /// The longest root path, in bytes, that fits into a device alias together with the other fields.
 const PATH_BYTES_MAX: usize = 105;
 
-/// An instance with an overlay in this network namespace.
+/// A Shoal instance that has an overlay in this network namespace.
 #[derive(Debug, Clone)]
 pub(super) struct Occupant {
     tag: InstanceTag,
@@ -137,14 +138,15 @@ impl Occupant {
     /// Removes this member's overlay. If its daemon returns, it builds the overlay again, as after
     /// a reboot.
     async fn remove(&self, netlink: &Handle, own: &OverlayOptions) -> Result<(), ApplyError> {
-        tracing::info!(data_root = ?self.data_root, "removing the overlay of a daemon that is gone");
+        tracing::info!(data_root = ?self.data_root, "removing an overlay that another daemon left \
+             behind");
         let requests = [
             NetdRequest::Ports(PortClaims::new()),
             NetdRequest::Responder(None),
             NetdRequest::RemoveDevice,
         ];
         if let Err(err) = self.send_to_netd(&own.exe, requests).await {
-            tracing::warn!(err = %chain(&err), "its netd may still hold ports");
+            tracing::warn!(err = %chain(&err), "the other daemon's netd may still be using ports");
         }
         self.remove_from_kernel(netlink).await
     }
@@ -153,7 +155,8 @@ impl Occupant {
         if let Some(run_root) = &self.run_root {
             crate::memory::remove(run_root).await;
         }
-        // Only the tag and the member index say which objects are removed.
+        // The node id, alias and ports are placeholders, because only the tag and the member index
+        // select the objects to remove.
         let plane = DataPlane::open(DataPlaneOptions {
             instance: self.tag.clone(),
             node_id: NodeId::MIN,
@@ -257,8 +260,9 @@ pub(super) async fn take(
         } else {
             let whose = other.data_root.as_ref().map(|root| format!(" (`{}`)", root.display()));
             let reason = format!(
-                "a member of another cluster{} or its containers use this network namespace: make \
-                 it leave, or end its containers and its daemon; then restart this daemon",
+                "this network namespace is in use by a node of another cluster{} or by its \
+                 containers: remove that node from its cluster, or stop its containers and its \
+                 daemon; then restart this daemon",
                 whose.unwrap_or_default()
             );
             return Err(OverlayError::Unavailable { reason });
@@ -266,13 +270,16 @@ pub(super) async fn take(
     }
     (0..MEMBERS_MAX).map(MemberIndex).find(|member_index| !taken.contains(member_index)).ok_or_else(
         || {
-            let reason = format!("this network namespace has {MEMBERS_MAX} members, the maximum");
+            let reason = format!(
+                "this network namespace is already shared by {MEMBERS_MAX} nodes, which is the \
+                 maximum"
+            );
             OverlayError::Unavailable { reason }
         },
     )
 }
 
-/// Whether this member has index 0, and no mesh device that outlived its last daemon.
+/// Whether this member has index 0, and no mesh device is left over from its previous daemon.
 pub(super) async fn starts_afresh(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -282,8 +289,8 @@ pub(super) async fn starts_afresh(
     member_index.0 == 0 && matches!(links::index_of(netlink, &mesh).await, Ok(None))
 }
 
-/// Whether another node advertises an address of this machine. Only then is it worth looking for
-/// siblings.
+/// Whether another node advertises an address of this machine. Only then can there be siblings,
+/// which are other members in this network namespace.
 pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
     let Some(own) = state.nodes.get(&node_id) else { return false };
     let others = state.nodes.values().filter(|node| node.id != node_id);
@@ -319,8 +326,8 @@ mod tests {
         let container = format!("{}1", names.container_prefix);
         let here = "/";
         let gone = "/no/such/root";
-        // Each case has the roots if the alias names them, the link, and whether the daemon is in
-        // our cluster.
+        // Each case has the data root and run root (if the alias names them), a link, whether the
+        // daemon is in our cluster, and the expected result.
         for (roots, link, is_sibling, expected) in [
             (None, container.as_str(), false, false),
             (None, "lo", false, true),

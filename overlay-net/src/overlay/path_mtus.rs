@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// Bytes that the mesh adds to each packet: the IPv6, UDP and WireGuard headers.
 const OVERHEAD: u32 = 80;
-/// The machine's route to an address is looked up again after this time.
+/// How long the MTU of the machine's route to an address is cached.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// A cache of the MTU that the machine's route to each address allows.
@@ -45,7 +45,8 @@ impl PathMtus {
 
     fn first_hop(&mut self, at: SocketAddr, now: Instant) -> u32 {
         let (_, size) = self.0.entry(at).or_insert_with(|| {
-            // An address without a route says nothing about the MTU, so the probes must find it.
+            // If there is no route to the address, assume the mesh's MTU, and leave it to the
+            // probes to find a smaller one.
             let device = first_hop(at).map_or(MESH_MTU, |mtu| mtu.saturating_sub(OVERHEAD));
             (now, device.clamp(MTU_MIN, MESH_MTU))
         });
@@ -61,7 +62,7 @@ sockopt_impl!(
 /// Returns the MTU of the local device through which this address is reached.
 fn first_hop(at: SocketAddr) -> io::Result<u32> {
     let socket = UdpSocket::bind(if at.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" })?;
-    // Sends nothing: only the route is chosen.
+    // Connecting a UDP socket sends nothing. It only selects the route.
     socket.connect(at)?;
     let mtu = if at.is_ipv6() { getsockopt(&socket, Ipv6Mtu) } else { getsockopt(&socket, IpMtu) };
     u32::try_from(mtu?).map_err(io::Error::other)

@@ -30,10 +30,10 @@ pub struct OverlayOptions {
     pub data_root: PathBuf,
     /// The directory for sockets.
     pub run_root: PathBuf,
-    /// The `shoal` binary, which is `shoal netd` too.
+    /// The `shoal` binary, which is also run as `shoal netd`.
     pub exe: PathBuf,
     pub wireguard: WireGuardChoice,
-    /// UDP port of WireGuard; 0: any.
+    /// WireGuard's UDP port, or 0 for any free port.
     pub wireguard_port: u16,
     /// How many of the following ports may be tried if `wireguard_port` is in use.
     pub spare_ports: u16,
@@ -41,7 +41,7 @@ pub struct OverlayOptions {
     pub advertise: IpAddr,
     /// UDP ports of the daemons of the cluster, which no container may reach at any node's address.
     pub daemon_ports: BTreeSet<u16>,
-    /// Keeps published ports behind the host's firewall.
+    /// The controller that applies the host's firewall rules to published ports.
     pub firewall: Option<FirewallController>,
 }
 
@@ -64,8 +64,8 @@ pub struct OverlayAttach {
     pub dns: DnsOptions,
     /// The stack whose names take precedence in the container's lookups.
     pub stack: Option<String>,
-    /// The MTU of the container's interfaces in bytes. `None` takes the network's, or what the path
-    /// allows.
+    /// The MTU of the container's interfaces in bytes. `None` means the network's MTU, or the
+    /// largest that the path allows.
     pub mtu: Option<u32>,
 }
 
@@ -92,9 +92,9 @@ pub struct OverlayInterface {
     pub mac: [u8; 6],
     pub ipv4: Ipv4Addr,
     pub ipv6: Option<Ipv6Addr>,
-    /// Bits of the prefix of the network's IPv4 subnet.
+    /// The prefix length of the network's IPv4 subnet.
     pub prefix_len: u8,
-    /// Bits of the prefix of the network's IPv6 subnet; 0 without one.
+    /// The prefix length of the network's IPv6 subnet, or 0 if it has none.
     pub ipv6_prefix_len: u8,
     pub gateway: Ipv4Addr,
     /// IPv6 router.
@@ -108,10 +108,10 @@ pub struct OverlayInterface {
 pub enum OverlayError {
     #[error("the overlay network is not available: {reason}")]
     Unavailable { reason: String },
-    /// No state with that network has arrived.
+    /// No network state that contains this network arrived in time.
     #[error("network `{network_id}` is not known on this node after {} s", waited.as_secs())]
     NoNetwork { network_id: NetworkId, waited: Duration },
-    /// No state has arrived in which this node may use the address.
+    /// No network state in which this node has a lease for the address arrived in time.
     #[error("address {address} of network `{network_id}` is not leased to this node after {} s", waited.as_secs())]
     NoLease { network_id: NetworkId, address: IpNet, waited: Duration },
     /// The plan could not be applied to the kernel.
@@ -120,7 +120,7 @@ pub enum OverlayError {
     #[error("failed to set up the mesh")]
     Mesh(#[source] MeshError),
     /// A request to netd, the process that holds the resolvers and the userspace device, failed.
-    #[error("failed to set up DNS and the mesh process")]
+    #[error("failed to set up netd, the process for DNS and the WireGuard mesh")]
     Netd(#[source] NetdError),
     /// A state could not be applied. It will be tried again.
     #[error("network state version {version} is not applied: {reason}")]

@@ -37,7 +37,8 @@ use tokio::time::{Instant, timeout_at};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long to wait before checking again whether a process has released a published port.
 const PORTS_AGAIN: Duration = Duration::from_secs(5);
-/// How long the kernel may differ from the plan if no round is requested.
+/// The interval at which the kernel is fully reconciled with the plan, even if no round is
+/// requested.
 const RESYNC_AFTER: Duration = Duration::from_secs(30);
 
 /// The desired state.
@@ -45,7 +46,8 @@ const RESYNC_AFTER: Duration = Duration::from_secs(30);
 struct Wanted {
     /// A counter that grows with each change.
     number: u64,
-    /// `None`: no state has arrived yet, so nothing is touched.
+    /// The newest network state. It is `None` until the first state arrives, and nothing is changed
+    /// until then.
     state: Option<Arc<NetState>>,
     leased: bool,
 }
@@ -190,7 +192,8 @@ impl Worker {
             let opened = self.names.open(resolver(spec));
             opened.await.map_err(OverlayError::Netd)
         };
-        // Both steps run to completion, so that neither creates something after the cleanup below.
+        // Wait for both steps even if one fails, so that neither creates something after the
+        // cleanup below.
         let (linked, named) = tokio::join!(linked, named);
         if let Err(err) = linked.and(named) {
             if let Err(left) = self.detach(spec.container).await {
@@ -500,7 +503,7 @@ async fn changed<T>(told: &mut Option<watch::Receiver<T>>) {
     std::future::pending().await
 }
 
-/// The prober's report; without a prober, `recalled`.
+/// Returns the prober's latest report, or `recalled` if there is no prober.
 fn latest<T: Clone>(told: &mut Option<watch::Receiver<Arc<T>>>, recalled: &T) -> Arc<T> {
     match told {
         Some(told) => told.borrow_and_update().clone(),
@@ -520,10 +523,11 @@ struct Rounds {
     generation: watch::Receiver<u64>,
     suspects: Option<watch::Receiver<Suspects>>,
     narrow: Option<watch::Receiver<Narrow>>,
-    /// The previous daemon's findings, until the prober takes them over.
+    /// The probe results that the previous daemon saved. They are used until the prober adopts
+    /// them.
     recalled: Learnt,
     path_mtus: PathMtus,
-    /// Whether the running netd knows at which address to answer probes.
+    /// Whether the running netd has been sent the address at which to answer probes.
     is_sent: bool,
     /// The ports that netd reserves for the cluster.
     claimed: Option<PortClaims>,
@@ -582,8 +586,8 @@ impl Rounds {
             self.report.send_modify(|done| {
                 done.number = wanted.number;
                 done.failure = failure;
-                // A node with siblings reports no ports as taken, because one member serves a port
-                // for all of them.
+                // If other members share this network namespace, report no ports as taken, because
+                // one member serves each port for all of them.
                 let alone = view.siblings.is_empty();
                 done.taken_ports = if alone { view.taken_ports } else { Arc::default() };
                 done.siblings = view.siblings;
@@ -626,8 +630,9 @@ impl Rounds {
         worker: &Worker,
         state: &NetState,
     ) -> Result<(), OverlayError> {
-        // A port that is already in use is also a reason to look for siblings. The state omits
-        // nodes that share no network with this node, and one of those nodes may be using the port.
+        // Also look for other members in this network namespace if a published port is already in
+        // use. The network state omits nodes that share no network with this node, and one of those
+        // nodes may be using the port.
         self.crowded = !self.taken_ports.is_empty()
             || members::may_have_siblings(state, worker.options.node_id);
         if !self.crowded {
@@ -636,8 +641,8 @@ impl Rounds {
         }
         self.siblings = members::siblings(&worker.netlink, &worker.options).await?;
         if !self.taken_ports.is_empty() {
-            // A sibling that is down must give up its published ports, because its outdated table
-            // would send clients to tasks that are long gone.
+            // Release the published ports of any member in this network namespace whose daemon is
+            // down, because its outdated table would send clients to tasks that no longer exist.
             for down in self.siblings.values().filter(|sibling| sibling.is_down()) {
                 down.release_ports(&worker.options.exe).await?;
             }

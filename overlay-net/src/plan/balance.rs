@@ -34,17 +34,18 @@ const STICKY_CLIENTS_MAX: u32 = 65_536;
 /// one rule that new connections must traverse.
 const SHARED_BACKENDS_MAX: u32 = 16;
 
-/// All virtual IPs, for each family.
+/// The name, without the family suffix, of the set of all virtual IPs.
 const VIRTUAL: &str = "virtual";
-/// The virtual IPs that have a chain of their own, and that chain, for each family.
+/// The name, without the family suffix, of the map from each virtual IP that has its own chain to
+/// that chain.
 const OWN_CHAINS: &str = "vip";
 
 const TYPE_INTEGER: (u32, u32) = (4, 4);
 
-/// Members of each service, in the order of their ids.
+/// The endpoints of each service, sorted by id.
 pub(super) type Members<'a> = BTreeMap<ServiceId, Vec<&'a NetEndpoint>>;
 
-/// Adds everything about services.
+/// Adds the set elements and chains for the virtual IPs and published ports of all services.
 pub(super) fn add_services(input: &PlanInput<'_>, sets: &mut Sets, chains: &mut Chains) {
     let members = members(input.state);
     let none = Vec::new();
@@ -281,7 +282,7 @@ fn targets_of(
         let mark = match node {
             _ if input.is_here(member.node_id) => input.member_index.mark(PUBLISHED),
             Some(node) => input.member_index.mark(OUTGOING) | marks::number(&node.mesh),
-            // No route to the backend's node is known yet.
+            // Skip this backend, because no route to its node is known yet.
             None => continue,
         };
         let addresses = ingress_addresses(service, member);
@@ -363,7 +364,8 @@ fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
 /// The backends among which a chain distributes new connections.
 struct Backends {
     addresses: Vec<IpAddr>,
-    /// `None` keeps the port that the client asked for, and sets no mark.
+    /// The target port and mark of each backend. With `None`, the client's destination port is
+    /// kept, and no mark is set.
     targets: Option<Targets>,
     sticky_s: Option<u32>,
 }
@@ -375,11 +377,12 @@ type Targets = BTreeMap<IpAddr, Target>;
 struct Target {
     /// The port in the container.
     port: u16,
-    /// The connection mark, which says whether the backend is here or on which other node.
+    /// The connection mark, which shows that the backend is on this node, or else identifies the
+    /// backend's node.
     mark: u32,
 }
 
-/// Counts the UDP flows that were balanced.
+/// The name of the counter of load-balanced UDP flows.
 pub(crate) const UDP_FLOWS: &str = "udp_flows";
 
 /// The register for the mark. It lies after all other registers that a chain's rules use.
@@ -476,7 +479,8 @@ impl Backends {
         let gone = of_family().with(Expr::meta(Meta::Mark, REG0));
         let valid = SetDefinition::of(TYPE_MARK);
         let gone = gone.with(Expr::lookup_absent(valid, marked.collect(), REG0));
-        // Learning never overwrites an entry, so an outdated one must be removed first.
+        // Remove the client's outdated entry first, because adding to a dynamic map never
+        // overwrites an existing entry.
         let unlearned = unknown()
             .address(family, Side::Source, REG0)
             .with(Expr::meta(Meta::Mark, REG4))
@@ -516,7 +520,8 @@ impl Backends {
                 });
                 to(SetValue::Data(kind, bytes), values.collect(), register)
             };
-            // The backends have different ports only while an update changes the target.
+            // Use a constant if all backends have the same port, and a map otherwise. The ports
+            // differ only while an update changes the target port.
             let ports = BTreeSet::from_iter(targets.values().map(|target| target.port));
             let port = match ports.first() {
                 Some(only) if ports.len() == 1 => Expr::load(REG8, &only.to_be_bytes()),
@@ -536,8 +541,8 @@ impl Backends {
         })
     }
 
-    /// Ends a rule that has loaded the backend's address. For a published port, `load` gives the
-    /// expressions that load the backend's mark and its port.
+    /// Completes a rule that has loaded the backend's address, by adding the destination NAT. For a
+    /// published port, `load` returns the expressions that load the backend's mark and its port.
     fn send_on(
         &self,
         rule: Rule,

@@ -16,11 +16,12 @@ use shoal_model::messages::netstate::{NetEndpoint, NetRouted, NetService, NetSta
 use shoal_model::route::proxy::PROXY_USER_ID;
 use std::net::{IpAddr, SocketAddr};
 
-/// The addresses of this node's tasks, for each family.
+/// The name, without the family suffix, of the set of addresses of this node's tasks.
 const TASKS: &str = "tasks";
-/// Address . protocol . port of this node's tasks that published ports lead to, for each family.
+/// The name, without the family suffix, of the set of published ports' targets on this node:
+/// address . protocol . port.
 const PUBLISHED_TARGETS: &str = "published_targets";
-/// The mesh addresses of the ingress nodes.
+/// The name of the set of the ingress nodes' mesh addresses.
 const PROXIES: &str = "proxies4";
 /// The addresses of this node's tasks that proxies send requests to, and the gateway of each.
 const ROUTED: &str = "routed4";
@@ -53,7 +54,8 @@ fn to_socket_in(rule: Rule, family: Family, set: &str) -> Rule {
     load_socket(rule.family(family), family, Side::Destination).with(Expr::lookup(set, REG0, None))
 }
 
-/// The forward rules for new connections from other nodes, other than those of their containers.
+/// Returns the forward rules for new connections from other nodes, except for connections from
+/// those nodes' containers.
 pub(super) fn from_other_nodes(names: &LinkNames) -> Vec<Rule> {
     let from_tunnel = || Rule::default().input_is(&names.tunnel);
     let from_node_in =
@@ -63,7 +65,8 @@ pub(super) fn from_other_nodes(names: &LinkNames) -> Vec<Rule> {
         let rule = from_tunnel().address_in_set(family, Side::Destination, &attached);
         to_socket_in(rule, family, &named(PUBLISHED_TARGETS, family))
     });
-    // A proxy sends from its node's mesh address, which WireGuard accepts from no other peer.
+    // A proxy is recognised by its node's mesh address. That source can't be spoofed, because
+    // WireGuard accepts it from no other peer.
     let routed = [
         to_socket_in(from_node_in(PROXIES), Family::V4, ROUTED_PORTS),
         from_node_in("mesh4").address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT),
@@ -92,10 +95,10 @@ pub(super) fn add_nodes(
     add_gateway_source(names, chains);
 }
 
-/// Gives the host's own programs, and containers in the host's network, no more access to this
-/// node's tasks than those of any other node have. Only the proxy may reach the target ports of
-/// routes, on this node or on others. The daemon itself must not, because it fetches URLs that a
-/// Dockerfile has chosen.
+/// Restricts the host's own programs, and containers in the host's network, to the same access to
+/// this node's tasks that they would have from any other node. Only the proxy may reach the target
+/// ports of routes, on this node or on others. The daemon itself must not, because it fetches URLs
+/// that a Dockerfile has chosen.
 fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let output = Family::BOTH.map(|family| {
         let new = Rule::default().new_connection();
@@ -126,7 +129,8 @@ fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
 /// network. The task can reply to that address even if the network is internal or does not carry
 /// the task's default route.
 fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
-    // Containers and the clients of published ports keep their addresses.
+    // Exempt containers and the clients of published ports from this NAT, so that they keep their
+    // source addresses.
     let others = [
         Rule::default().address_in_set(Family::V4, Side::Source, "subnets4"),
         Rule::default().input_is(&names.tunnel),
@@ -157,8 +161,9 @@ pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
     }
 }
 
-/// A task with its own targets does not need its service's record. This node may stop receiving
-/// that record once the service has no ports.
+/// Adds the addresses and ports at which published ports reach `task`. A task with its own targets
+/// does not need its service's record, which this node may stop receiving once the service has no
+/// ports.
 fn add_published(service: Option<&NetService>, task: &NetEndpoint, sets: &mut Sets) {
     let (addresses, ports): (Vec<_>, Vec<_>) = match (&task.targets, service) {
         (Some(own), _) => (

@@ -20,7 +20,7 @@ use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-/// Why packets are dropped or refused: the names of the counters.
+/// The names of the counters, one for each reason why packets are dropped or rejected.
 pub(crate) const STATIC_COUNTERS: [&str; 11] = [
     "daemon_port",
     "foreign_source",
@@ -35,7 +35,8 @@ pub(crate) const STATIC_COUNTERS: [&str; 11] = [
     "unpublished",
 ];
 
-/// Counts the packets that this node sends into the mesh, other than probes and their answers.
+/// The name of the counter of packets that this node sends into the mesh, other than probes and
+/// their answers.
 pub(crate) const MESH_PACKETS: &str = "mesh_packets";
 
 const TYPE_ETHER: u32 = 9;
@@ -145,17 +146,17 @@ pub(crate) fn endpoint_elements(
     elements
 }
 
-/// Before connection tracking: blocks spoofed source addresses, and distinguishes clients that
-/// enter through different nodes.
+/// Adds the chain that runs before connection tracking. It blocks spoofed source addresses, and
+/// distinguishes clients that enter through different nodes.
 fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const RAW: i32 = -300;
     let mut guard = vec![
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
         zone_of_entry_node(&names.tunnel),
     ];
-    // Drops tunnelled packets whose source is a gateway address. Programs trust that address,
-    // because proxies' connections come from it. The node where the packet entered can't reject
-    // such a client, because it may not know the network.
+    // Drop tunnelled packets whose source is a gateway address. Applications trust that address,
+    // because proxies' connections come from it. The check is made here because the node where the
+    // packet entered the cluster may not know the network.
     let as_gateway = Rule::default().input_is(&names.tunnel).address_in_set(
         Family::V4,
         Side::Source,
@@ -445,7 +446,8 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     rules.push(sibling().destination_was_changed().ends(PacketVerdict::Accept));
     for family in Family::BOTH {
         rules.extend(from_our_links(names).map(|from| guarded(family, from)));
-        // Only nodes may use mesh addresses, whichever networks their containers are in.
+        // Only nodes may use mesh addresses, so drop forwarded packets to those addresses unless
+        // they arrived through the mesh. This applies to containers in every network.
         let mesh = set("mesh", family);
         let through = Rule::default().input_is_not(&names.mesh);
         let through = through.address_in_set(family, Side::Destination, &mesh);
@@ -490,7 +492,8 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let containers = || Rule::default().input_starts(&names.container_prefix, true);
     let mut rules = vec![Rule::default().established().ends(PacketVerdict::Accept)];
     for family in Family::BOTH {
-        // Other nodes are let in through the mesh, which may be their only path to this one.
+        // Accept traffic from other nodes through the mesh, which may be their only path to this
+        // node.
         let nodes = Rule::default().input_is(&names.mesh);
         let nodes = nodes.address_in_set(family, Side::Source, &set("mesh", family));
         rules.push(nodes.ends(PacketVerdict::Accept));
@@ -500,7 +503,8 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         let to_mesh = containers().address_in_set(family, Side::Destination, &set("mesh", family));
         rules.push(to_mesh.count("mesh_address").ends(PacketVerdict::Drop));
     }
-    // The tunnel's port is open on every address of the host; only nodes may use it.
+    // Drop all remaining packets to the tunnel's port. The port is open on every address of the
+    // host, but only nodes may use it.
     let forged = to_udp_port(Rule::default(), input.member_index.tunnel_port());
     rules.push(forged.count("tunnel").ends(PacketVerdict::Drop));
     rules.push(own_ports(from_sibling(input, names)));
@@ -512,9 +516,9 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         let from_containers = Rule::default().input_is(&names.mesh);
         let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
         rules.push(from_containers.count("mesh_address").ends(PacketVerdict::Drop));
-        // A node's mesh address is valid as a source only on the mesh device. A sender that uses it
-        // on any other link is an outsider, even if it is a container on a node that is not in the
-        // mesh.
+        // Drop packets to a mesh address unless they arrive on the mesh device or on loopback. A
+        // sender on any other link is an outsider, even if it is a container on a node that is not
+        // in the mesh.
         let around = Rule::default().input_is_not(&names.mesh).input_is_not("lo").address_in_set(
             family,
             Side::Destination,
@@ -532,7 +536,8 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("input", at, rules);
 }
 
-/// Traffic from a network's addresses is handled by that network's chain.
+/// Adds a network's subnets to the sets, and adds the chain that handles traffic from its
+/// addresses.
 fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains: &mut Chains) {
     let chain = format!("net-{}", network.id);
     let subnets =
@@ -571,8 +576,8 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     for family in Family::BOTH {
         let subnets = format!("subnets{}", family.suffix());
         let mesh = format!("mesh{}", family.suffix());
-        // A rewritten connection whose original destination is in none of the networks came through
-        // a published port.
+        // Accept connections through published ports. Such a connection was rewritten by NAT, and
+        // its original destination is in none of the networks.
         let published = Rule::default()
             .destination_was_changed()
             .family(family)
@@ -588,12 +593,13 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     rules
 }
 
-/// The UDP ports that a node has reported. Its bulk port may move while it runs.
+/// Returns the UDP ports that a node has reported. Its port for bulk data transfers may change
+/// while the node runs.
 fn ports_of(node: &NetNode) -> BTreeSet<u16> {
     node.addrs.iter().map(SocketAddr::port).chain(node.daemon_ports.iter().copied()).collect()
 }
 
-/// Closes the daemons' ports to containers, at this machine and at all others.
+/// Blocks containers from reaching the daemons' ports, on this machine and on all others.
 fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     let state = input.state;
     let reported = input.own_node().into_iter().flat_map(ports_of);

@@ -36,10 +36,10 @@ pub struct StaleFlows {
     /// Backends that take no new connections. Their UDP flows move to another backend, and TCP
     /// connections may finish.
     pub resting: BTreeSet<IpAddr>,
-    /// Virtual IPs that were not there before.
+    /// The virtual IPs that were added since the previous targets.
     pub new_vips: BTreeSet<IpAddr>,
-    /// UDP ports of this host that were not published before. After a restart, these are all
-    /// published ones.
+    /// The UDP ports of this host that were not published before. After a daemon restart, this
+    /// includes all published UDP ports.
     pub new_udp_ports: BTreeSet<u16>,
     /// The new targets, set if the previous targets are unknown. Flows to these targets are deleted
     /// if their backend is out of rotation.
@@ -105,7 +105,7 @@ impl FlowTargets {
         flow_targets
     }
 
-    /// Replaces the part `before` of these targets by `after`.
+    /// Updates these targets after a partial change, by replacing the subset `before` with `after`.
     pub(crate) fn follow(&mut self, before: &Self, after: &Self) {
         fn replace<T: Ord + Copy>(
             all: &mut BTreeSet<T>,
@@ -146,8 +146,8 @@ impl FlowTargets {
     /// backend that is now out of rotation. The backend's address alone is not enough to decide
     /// that, because a node that only forwards a port does not know the backends' networks.
     pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
-        // The mark may belong to any member, because this member may have taken the port over from
-        // another.
+        // Check the marks of all members in this network namespace, because this member may have
+        // taken the port over from another.
         let is_published = (0..MEMBERS_MAX)
             .any(|member_index| mark & PUBLISHED_MASK == MemberIndex(member_index).mark(OUTGOING));
         let is_ours = is_published || self.vips.contains(&destination);

@@ -31,15 +31,16 @@ impl AttachedInterface {
 /// The containers that are attached here, with their interfaces.
 pub type Attached = BTreeMap<ContainerId, Vec<AttachedInterface>>;
 
-/// All that a plan depends on.
+/// All inputs from which a plan is computed.
 #[derive(Debug, Clone, Copy)]
 pub struct PlanInput<'a> {
-    /// Marks our kernel objects.
+    /// The tag that identifies this instance's kernel objects.
     pub tag: &'a InstanceTag,
     pub member_index: MemberIndex,
-    /// Link group of the overlay links of the whole cluster.
+    /// The link group that all overlay links of the cluster are in.
     pub group: u32,
-    /// Nodes in the same network namespace. Their containers are reached without the mesh.
+    /// The other nodes that run in this network namespace. Their containers are reached without the
+    /// mesh.
     pub siblings: &'a BTreeSet<NodeId>,
     /// The state received from the managers.
     pub state: &'a NetState,

@@ -18,7 +18,8 @@ pub(crate) const PROTOCOL: u8 = 83;
 /// that a container's router never changes.
 pub const CONTAINER_ROUTER_MAC: [u8; 6] = [0x02, 0x53, 0x48, 0x4f, 0x41, 0x4c];
 
-/// `02:42:` and the four bytes of the address, as Docker does.
+/// Returns a container's hardware address: `02:42:` followed by the four bytes of its IPv4 address,
+/// as in Docker.
 pub(crate) const fn container_mac(address: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = address.octets();
     [0x02, 0x42, a, b, c, d]
@@ -34,9 +35,9 @@ pub(crate) const fn tunnel_mac(mesh: &MeshAddress) -> [u8; 6] {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LinkNames {
     pub mesh: String,
-    /// The tunnel of published ports.
+    /// The name of the tunnel that carries the traffic of published ports between nodes.
     pub tunnel: String,
-    /// Name prefix of containers' host ends.
+    /// The name prefix of the host's ends of containers' veth pairs.
     pub container_prefix: String,
     /// Name prefix of all the instance's devices.
     pub prefix: String,
@@ -47,7 +48,7 @@ pub struct LinkNames {
 }
 
 impl LinkNames {
-    /// The names of an instance.
+    /// Returns the device names of the instance with this tag.
     pub fn of(tag: &InstanceTag) -> Self {
         let prefix = tag.link_prefix();
         Self {
@@ -64,7 +65,7 @@ impl LinkNames {
 /// Where a route leads.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RouteTarget {
-    /// Out of a device.
+    /// Directly through this device, without a router.
     Device(String),
     /// Via a router that is assumed to be directly reachable on the device.
     Router(IpAddr, String),
@@ -81,7 +82,7 @@ pub struct Route {
     pub table: u32,
     /// Routes with a lower metric are preferred.
     pub metric: u32,
-    /// The largest packet in bytes. `None` takes the device's MTU.
+    /// The route's MTU in bytes, or `None` to use the device's MTU.
     pub mtu: Option<u32>,
 }
 
@@ -133,12 +134,12 @@ const fn metric(destination: &IpNet) -> u32 {
 pub struct MarkRule {
     /// Whether the rule is for IPv6 rather than IPv4.
     pub ipv6: bool,
-    /// The mark, and the table's number.
+    /// The packet mark to match, which is also the number of the routing table to use.
     pub mark: u32,
 }
 
-/// Packets that must leave through this member's mesh device, because peers accept them from no
-/// other.
+/// A class of packets that must leave through this member's mesh device, because peers accept them
+/// from no other device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sender {
     /// Packets from these addresses of the member.
@@ -150,7 +151,7 @@ pub enum Sender {
     Proxy(IpNet),
 }
 
-/// A permanent neighbour.
+/// A permanent entry in the kernel's neighbour table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Neighbour {
     /// The device that the neighbour is on.
@@ -187,7 +188,8 @@ pub(super) fn routing(
         add_peers(input, names, peers, &mut plan);
     }
     for network in input.state.networks.values() {
-        // Traffic to unassigned addresses must not leave the node by its default route.
+        // Add unreachable routes for the network's subnets, so that traffic to unassigned addresses
+        // does not leave the node by its default route.
         let subnets = &network.subnets;
         plan.routes.insert(Route::unreachable(IpNet::V4(subnets.ipv4), input.member_index));
         let ipv6 = subnets.ipv6.map(|net| Route::unreachable(IpNet::V6(net), input.member_index));
@@ -279,7 +281,7 @@ pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<
         .unzip()
 }
 
-/// The network of all addresses in the family of `family`.
+/// Returns the network that covers all addresses in the same address family as `family`.
 pub(crate) fn everywhere(family: IpAddr) -> IpNet {
     match family {
         IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
@@ -287,5 +289,5 @@ pub(crate) fn everywhere(family: IpAddr) -> IpNet {
     }
 }
 
-/// Value and mask of the marks that need any of our rules.
+/// The value and mask that match every packet mark that is routed by one of our routing rules.
 pub(crate) const OUTGOING_MARKS: (u32, u32) = (OUTGOING, KIND_MASK);

@@ -1,5 +1,6 @@
-//! Marks, numbers and ports that the packet filter and the routes agree on. The marks are those of
-//! the member with index 0, and `MemberIndex::mark` derives the others.
+//! The packet marks, numbers and ports that both the packet filter and the routes use. The marks
+//! are those of the member with index 0, and `MemberIndex::mark` derives those of the other
+//! members.
 
 use shoal_model::network::MeshAddress;
 
@@ -33,7 +34,8 @@ pub(super) const PUBLISHED_MASK: u32 = 0xfffe_0000;
 /// Number of the tunnel's VXLAN network.
 pub(crate) const TUNNEL_VNI: u32 = 0x0053_484f;
 
-/// The number of a node in marks.
+/// Returns the number that identifies a node in packet marks: the lower half of its IPv4 mesh
+/// address.
 pub(super) const fn number(mesh: &MeshAddress) -> u32 {
     mesh.ipv4.to_bits() & !KIND_MASK
 }

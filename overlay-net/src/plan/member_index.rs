@@ -14,7 +14,8 @@ pub(crate) const MARK_PRIORITY: u32 = 21_300;
 /// never interfere with other programs' tunnels.
 pub(crate) const TUNNEL_PORT: u16 = 21_328;
 
-/// Metric of the routes that reject traffic to addresses that no host has: after any other route.
+/// The metric of the routes that reject traffic to unassigned addresses. It is so high that any
+/// other route is preferred.
 const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 
 /// The number of rule priorities that each member has for its marks.

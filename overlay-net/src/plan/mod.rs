@@ -61,11 +61,11 @@ pub struct Plan {
     pub mesh_mtu: u32,
     /// Whether a network or a task uses IPv6, so that the host must forward it.
     pub ipv6: bool,
-    /// Host ends of containers.
+    /// The names of the host's ends of containers' veth pairs.
     pub host_links: BTreeSet<String>,
     /// The routes that carry our protocol number.
     pub routes: BTreeSet<Route>,
-    /// Which marked packets take which of our routing tables.
+    /// The routing rules that select one of our routing tables by packet mark.
     pub rules: BTreeSet<MarkRule>,
     /// The senders whose packets use this member's routing table.
     pub senders: BTreeSet<Sender>,
@@ -80,15 +80,15 @@ pub struct Plan {
     pub(crate) filter: nft::Model,
 }
 
-/// Whether IPv6 is in use. Tasks count too, because a published port leads to tasks whose networks
-/// may be unknown here.
+/// Whether IPv6 is in use. Tasks' addresses are checked as well as networks, because a published
+/// port may lead to tasks whose networks this node does not know.
 fn has_ipv6(state: &NetState) -> bool {
     let mut networks = state.networks.values();
     let mut ends = state.endpoints.values().flat_map(|one| &one.endpoints);
     networks.any(|network| network.subnets.ipv6.is_some()) || ends.any(|end| end.ipv6.is_some())
 }
 
-/// Plans a node.
+/// Computes the desired kernel state of a node.
 pub fn plan(input: &PlanInput<'_>) -> Plan {
     let names = LinkNames::of(input.tag);
     let peers = peers::peers(input);

@@ -194,8 +194,8 @@ fn a_claimed_address_and_port_close_neither_a_resolver_nor_a_container() {
     }
 }
 
-/// A change of a service, of its routes or of a task. Several services publish the same port, at
-/// different addresses.
+/// Generates a change to a service, its routes or a task. Several services publish the same port,
+/// at different addresses.
 fn change() -> impl Strategy<Value = NetChange> {
     let put_service = (1u8..9, 0u16..4, any::<bool>()).prop_map(|(number, port, is_sticky)| {
         let NetRecord::Service(mut it) = service(number, 1, is_sticky.then_some(9)) else {
@@ -264,8 +264,8 @@ fn a_new_task_is_planned_with_its_own_service_only_and_a_new_node_with_all() {
     assert_eq!(after.changed_parts(&before), None);
 }
 
-/// The kernel validates the whole table for each new rule, and for each new element that leads to a
-/// chain.
+/// A virtual IP must add no rule, and no element that jumps to a chain, because each of those makes
+/// the kernel validate the whole table.
 #[test]
 fn a_service_with_a_virtual_address_is_only_elements_that_lead_to_no_chain() {
     let NetRecord::Service(mut web) = service(1, 1, None) else { unreachable!() };

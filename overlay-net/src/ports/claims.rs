@@ -14,15 +14,15 @@ use std::os::fd::OwnedFd;
 
 /// A published port that this process has reserved.
 struct Held {
-    /// Bound, and never listening.
+    /// The sockets that reserve the port. They are bound, but never listen.
     _sockets: Vec<OwnedFd>,
     /// The addresses that the sockets are bound to. An empty set means all addresses.
     addresses: BTreeSet<IpAddr>,
-    /// Serves `[::1]`.
+    /// The proxy that serves the port at `[::1]`.
     _proxy: Option<Proxy>,
 }
 
-/// The ports that netd keeps for the cluster.
+/// The published ports that netd has reserved for the cluster.
 #[derive(Default)]
 pub(crate) struct Claims(BTreeMap<HostPort, Held>);
 
@@ -62,7 +62,8 @@ impl Claims {
                 Err(err) if err.kind() == io::ErrorKind::AddrInUse => {
                     taken.insert(*port);
                 }
-                // The port still works. It is merely not protected from other processes.
+                // Only warn: the published port still works, although other processes are not
+                // prevented from binding it.
                 Err(err) => tracing::warn!(%port, %err, "failed to reserve a published port"),
             }
         }
@@ -74,7 +75,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
     let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port.port));
     let all = match bound(port.protocol, any) {
         Ok(socket) => socket,
-        // A host without IPv6.
+        // The host has no IPv6, so bind only the IPv4 wildcard address.
         Err(err) if err.raw_os_error() == Some(libc::EAFNOSUPPORT) => {
             let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port.port));
             let socket = bound(port.protocol, any)?;
@@ -88,7 +89,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
     let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
         Ok(proxy) => Some(proxy),
         Err(err) => {
-            tracing::debug!(%port, %err, "a published port does not answer at [::1]");
+            tracing::debug!(%port, %err, "a published port is not reachable at [::1]");
             None
         }
     };

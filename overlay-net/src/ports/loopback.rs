@@ -33,7 +33,7 @@ const DATAGRAM_BYTES_MAX: usize = 65_535;
 
 /// A proxy for one port. Dropping it stops the proxy and closes its connections.
 pub(crate) struct Proxy {
-    /// Dropping the set ends the loop.
+    /// The task that runs the proxy's loop. Dropping the set aborts it.
     serving: JoinSet<()>,
 }
 
@@ -65,7 +65,7 @@ impl Proxy {
 }
 
 async fn accept(listener: TcpListener, to: SocketAddr) {
-    /// Pause when the process has no descriptors left.
+    /// How long to wait before accepting again when the process has run out of file descriptors.
     const PAUSE: Duration = Duration::from_millis(100);
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
@@ -170,7 +170,7 @@ async fn answer(from: Arc<UdpSocket>, by: Arc<UdpSocket>, to: SocketAddr) {
                     tracing::trace!(%to, %err, "a reply via [::1] was refused");
                 }
             }
-            // The backend refuses for now.
+            // The backend has refused a datagram. Keep waiting, because it may accept later ones.
             Err(err) => tracing::trace!(%to, %err, "a datagram via [::1] was refused"),
         }
     }

@@ -29,8 +29,8 @@ pub struct DetectorOptions {
     pub period: Duration,
     /// A peer is suspected after it has not responded for this long.
     pub silence_max: Duration,
-    /// A peer that never answered is suspected after this time: its first handshake may need a
-    /// second try.
+    /// The timeout for a peer that has never answered. It is separate because the peer's first
+    /// handshake may need a second attempt.
     pub first_answer_max: Duration,
 }
 
@@ -71,7 +71,7 @@ impl DetectorOptions {
 const ANSWERS_TO_TRUST: u32 = 2;
 /// The number of recent round trips from which the median is computed.
 const ROUND_TRIPS_KEPT: usize = 64;
-/// The maximum number of outstanding probes per peer, which covers 6.4 s.
+/// The maximum number of unanswered probes tracked per peer. That is 6.4 s worth of probes.
 const PROBES_OPEN_MAX: usize = 32;
 
 /// The probe state of one peer.
@@ -101,7 +101,7 @@ pub struct Ping {
 #[derive(Debug)]
 struct Peer {
     address: Ipv4Addr,
-    /// When the peer was last heard, or when it was added if it was never heard.
+    /// When the peer last answered, or when it was added if it has never answered.
     heard_at: Duration,
     ever_heard: bool,
     next_at: Duration,
@@ -130,7 +130,8 @@ pub struct Detector {
     doubts_itself: bool,
     /// The packet count that was last passed to [`Self::observe_traffic`].
     packets: Option<u64>,
-    /// The last time that something prevented a rest.
+    /// The last time that something, such as traffic or a missing answer, prevented a rest (the
+    /// mode with a reduced probe rate).
     stirred_at: Duration,
     rests: bool,
 }
@@ -193,8 +194,8 @@ impl Detector {
         }
     }
 
-    /// Whether there are enough peers for a rest. Only then is it worth calling
-    /// [`Self::observe_traffic`] in each period.
+    /// Whether there are enough peers for the probe rate to be reduced while the node is idle. Only
+    /// then is it worth calling [`Self::observe_traffic`] in each period.
     pub fn can_rest(&self) -> bool {
         self.peers.len() > PEERS_PER_TURN as usize
     }
@@ -224,16 +225,16 @@ impl Detector {
         }
     }
 
-    /// The number of periods in which all peers are probed once during a rest.
+    /// Returns how many periods it takes to probe every peer once at the reduced rate of a rest.
     fn turns(&self) -> u32 {
         let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
         let most = REST_PERIOD_MAX.div_duration_f32(self.asked.period) as u32;
         peers.div_ceil(PEERS_PER_TURN).min(most).max(1)
     }
 
-    /// Ends a rest. All peers are then treated as if they had responded until now, so that all
-    /// unreachable peers time out together. This lets a node that is itself cut off notice that
-    /// before it suspects any single peer.
+    /// Ends a rest, and restores the full probe rate. All peers are treated as if they had
+    /// responded until now, so that all unreachable peers time out together. A node that is itself
+    /// cut off can then detect that before it suspects any single peer.
     fn stir(&mut self, now: Duration) {
         self.stirred_at = now;
         if !std::mem::take(&mut self.rests) {
@@ -246,7 +247,7 @@ impl Detector {
         }
     }
 
-    /// The probes that are due.
+    /// Advances the detector to `now`, and returns the probes that are due.
     pub fn tick(&mut self, now: Duration) -> Vec<Ping> {
         self.forgive_own_pause(now);
         let is_late =
@@ -260,7 +261,8 @@ impl Detector {
             if peer.next_at > now {
                 continue;
             }
-            // The schedule is kept, and probes that were missed during a pause are not sent later.
+            // Keep to the schedule, but don't catch up on probes that were missed while the process
+            // was paused.
             let period = rest_period.filter(|_| !peer.suspect).unwrap_or(self.options.period);
             peer.next_at += period;
             if peer.next_at <= now {
@@ -333,7 +335,7 @@ impl Detector {
         }
     }
 
-    /// The nodes whose tasks get no new connections.
+    /// Returns the nodes that are suspected to be down. Their tasks get no new connections.
     pub fn suspects(&self) -> BTreeSet<NodeId> {
         let suspects = self.peers.iter().filter(|(_, peer)| peer.suspect);
         suspects.map(|(id, _)| *id).collect()
@@ -358,8 +360,8 @@ impl Detector {
         let trusted = self.peers.values().filter(|peer| !peer.suspect && !self.rests);
         let silences = trusted
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
-            // A peer can only be past its deadline without being suspected if this node assumes
-            // that it is cut off.
+            // Ignore deadlines that have passed. A peer that is past its deadline but not suspected
+            // exists only while this node assumes that it is itself cut off.
             .filter(|deadline| *deadline > now);
         // While resting, the detector wakes at least once in each period, to look for traffic that
         // ends the rest.
@@ -407,8 +409,8 @@ impl Detector {
     }
 }
 
-/// When each of `count` peers is probed first. The turns are spread over the period, so that many
-/// peers are not probed in one burst.
+/// Returns the time of the first probe for each of `count` peers. The times are spread over the
+/// period, so that many peers are not probed in one burst.
 fn first_turns(now: Duration, period: Duration, count: usize) -> impl Iterator<Item = Duration> {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     (0..count).map(move |place| now + period * (place - place % PEERS_PER_TURN) / count)

@@ -31,7 +31,8 @@ pub(super) struct Stamp {
     pub(super) nonce: [u8; 16],
 }
 
-/// The bytes of a probe. With `size`, the IP packet is that many bytes long.
+/// Encodes a probe. If `size` is given, the probe is padded so that its IP packet has that many
+/// bytes.
 pub(super) fn probe(stamp: Stamp, size: Option<u32>) -> Vec<u8> {
     let length = size.map_or(0, |size| size as usize).saturating_sub(HEADERS_BYTES);
     let mut packet = vec![0; length.clamp(PACKET_BYTES, PACKET_BYTES_MAX)];
@@ -52,7 +53,7 @@ pub(super) fn answer(packet: &mut [u8]) -> bool {
     is_probe
 }
 
-/// Which probe a packet answers; `None` if it is not an answer.
+/// Returns the identifier of the probe that `packet` answers, or `None` if it is not an answer.
 pub(super) fn stamp_of_answer(packet: &[u8]) -> Option<Stamp> {
     if !is(packet, ANSWER) {
         return None;

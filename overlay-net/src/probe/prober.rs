@@ -24,7 +24,7 @@ pub type Suspects = Arc<BTreeSet<NodeId>>;
 /// The largest IP packet size, in bytes, for each peer whose path MTU is below `SIZE_MAX`.
 pub type Narrow = Arc<BTreeMap<NodeId, u32>>;
 
-/// Where a prober sends from.
+/// Settings for starting a prober.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProberOptions {
     /// The node's own address in the mesh. It need not be assigned yet.
@@ -43,7 +43,7 @@ pub struct Prober {
     shared: Arc<Shared>,
     suspects: watch::Receiver<Suspects>,
     narrow: watch::Receiver<Narrow>,
-    /// Dropping the set ends the loop.
+    /// The task that runs the prober's loop. Dropping the set aborts it.
     _loop: Arc<JoinSet<()>>,
 }
 
@@ -66,7 +66,7 @@ impl Shared {
 }
 
 impl Prober {
-    /// Starts, without peers. Must be called within a tokio runtime.
+    /// Starts a prober without peers. Must be called within a tokio runtime.
     pub fn start(options: ProberOptions) -> Self {
         Self::resume(options, &BTreeMap::new(), &BTreeSet::new(), &BTreeMap::new())
     }
@@ -139,7 +139,7 @@ struct Rounds {
     publish_narrow: watch::Sender<Narrow>,
     nonce: [u8; 16],
     socket: Option<UdpSocket>,
-    /// The lack of a socket has already been logged.
+    /// Whether the failure to open the socket has already been logged.
     reported: bool,
     counters: Session,
     counted_at: Duration,
@@ -260,7 +260,8 @@ impl Rounds {
         match socket.try_send_to(&packet, to) {
             Ok(_) => {}
             Err(err) if gone(&err) => {
-                // The device was recreated, and the socket stays bound to the old one.
+                // The device was recreated, and the socket is still bound to the old device. Drop
+                // the socket, so that it is reopened.
                 self.socket = None;
             }
             Err(err) => tracing::trace!(node_id = %ping.node_id, %err, "a probe was not sent"),
@@ -274,10 +275,11 @@ fn gone(err: &io::Error) -> bool {
 
 fn report(before: &BTreeSet<NodeId>, now: &BTreeSet<NodeId>) {
     for node_id in now.difference(before) {
-        tracing::info!(%node_id, "peer is not responding: its tasks get no new connections from here");
+        tracing::info!(%node_id, "peer is not responding: this node sends no new connections to \
+             the peer's tasks");
     }
     for node_id in before.difference(now) {
-        tracing::info!(%node_id, "peer is no longer suspected");
+        tracing::info!(%node_id, "peer is no longer considered unresponsive");
     }
 }
 

@@ -8,11 +8,11 @@ use std::net::Ipv4Addr;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-/// Why there is no responder.
+/// The error returned when the responder can't open its port.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "failed to open the probe port {PROBE_PORT} at the mesh address `{address}` (`ss -lunp sport = :{PROBE_PORT}` \
-     shows whether another program has it)"
+    "failed to open the probe port {PROBE_PORT} at the mesh address `{address}` (run `ss -lunp \
+     sport = :{PROBE_PORT}` to see whether another program is using it)"
 )]
 pub struct ResponderError {
     address: Ipv4Addr,
@@ -24,7 +24,7 @@ pub struct ResponderError {
 #[derive(Debug)]
 pub struct Responder {
     address: Ipv4Addr,
-    /// Dropping the set ends the loop.
+    /// The task that runs the responder's loop. Dropping the set aborts it.
     _loop: JoinSet<()>,
 }
 
@@ -56,7 +56,7 @@ async fn answer(socket: UdpSocket) {
             Ok(received) => received,
             Err(err) => {
                 // This is an ICMP error for an earlier reply, whose peer is gone.
-                tracing::trace!(%err, "an answer to a probe was refused");
+                tracing::trace!(%err, "a response to a probe was refused");
                 continue;
             }
         };

@@ -6,7 +6,7 @@ use shoal_model::messages::netstate::NetEndpoint;
 use shoal_model::spec::OnPartition;
 use std::collections::BTreeSet;
 
-/// A node's local knowledge, in addition to the managers' state.
+/// A node's own view of the cluster's health, which supplements the state from the managers.
 #[derive(Debug, Clone, Copy)]
 pub struct Outlook<'a> {
     pub node_id: NodeId,

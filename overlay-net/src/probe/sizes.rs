@@ -9,8 +9,8 @@ use std::time::Duration;
 /// Sizes of IP packets in the mesh that are tried, in bytes. The last one is IPv6's minimum for
 /// every path.
 const SIZES: [u32; 4] = [1_420, 1_380, 1_340, 1_280];
-/// The largest size that is tried. The mesh adds 80 bytes to each packet, and most paths take
-/// 1,500.
+/// The largest size that is tried. The mesh adds 80 bytes to each packet, and most paths have an
+/// MTU of 1,500.
 pub const SIZE_MAX: u32 = SIZES[0];
 /// The number of consecutive unanswered probes after which the next smaller size is used.
 const TRIES: u32 = 3;
@@ -90,7 +90,8 @@ impl SizeSearch {
 mod tests {
     use super::*;
 
-    /// Runs a path that takes packets of up to `width` bytes for `seconds`.
+    /// Runs the search for `seconds`, over a simulated path that delivers packets of up to `width`
+    /// bytes.
     fn run(search: &mut SizeSearch, from: u64, seconds: u64, width: u32) {
         for tick in from * 10..(from + seconds) * 10 {
             let now = Duration::from_millis(tick * 100);

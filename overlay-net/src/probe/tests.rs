@@ -1,4 +1,4 @@
-//! Suspicion as a timeline, millisecond by millisecond.
+//! Tests of the failure detector against a simulated clock.
 
 use super::detector::{Detector, DetectorOptions};
 use shoal_model::NodeId;
@@ -8,15 +8,17 @@ use std::time::Duration;
 
 const ROUND_TRIP_MS: u64 = 3;
 
-/// Peers 1 to `count`, and which of them answers. Time goes in steps of 10 ms.
+/// A simulation of a detector with peers 1 to `count`, of which those in `answers` respond. Time
+/// advances in steps of 10 ms.
 struct Story {
     detector: Detector,
     now_ms: u64,
     answers: BTreeSet<u8>,
-    /// Answers under way: when they arrive, from whom, to which probe.
+    /// The answers in flight, each with its arrival time, its sender and the sequence number of its
+    /// probe.
     flying: Vec<(u64, Ipv4Addr, u64)>,
-    /// The packets that the node has sent so far, and those that it adds in each step. `None`: they
-    /// are not counted.
+    /// The number of packets that the node has sent so far, and the number that it sends in each
+    /// step. `None` if traffic is not counted.
     traffic: Option<(u64, u64)>,
 }
 
@@ -67,7 +69,7 @@ impl Story {
         }
     }
 
-    /// Lets time pass until `until_ms`, this process running all the time.
+    /// Advances the clock to `until_ms`, without simulating any pause of this process.
     fn run(&mut self, until_ms: u64) {
         while self.now_ms < until_ms {
             self.now_ms += 10;
@@ -75,7 +77,8 @@ impl Story {
         }
     }
 
-    /// Peers that have answered for 10 s without any traffic.
+    /// Creates a simulation in which `count` peers have answered for 10 s, while the node sent no
+    /// traffic.
     fn at_rest(count: u8) -> Self {
         let mut story = Self { traffic: Some((0, 0)), ..Self::of(count) };
         story.run(10_000);
@@ -193,8 +196,7 @@ fn a_pause_of_this_process_is_nobodys_silence() {
     let mut story = Story::of(3);
     story.run(1_000);
     for _ in 0..20 {
-        // The process stands still; the answers that came meanwhile are only read afterwards, if at
-        // all.
+        // Simulate a pause of this process for 3 s, and lose the answers that were in flight.
         story.flying.clear();
         story.now_ms += 3_000;
         story.step();

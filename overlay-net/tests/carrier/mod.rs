@@ -1,10 +1,11 @@
-//! Whether links send packets; for more than one program of tests.
+//! A helper that checks which links can send packets. Several test binaries share it.
 
 use futures_util::TryStreamExt as _;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage, State};
 
-/// The links of this thread's namespace that send packets. A list, for the kernel brings the state
-/// of a single link up to date before it answers.
+/// Returns the names of the links in this thread's network namespace that can send packets. All
+/// links are listed in one dump, because a query for a single link would make the kernel update its
+/// state first.
 pub(crate) async fn links_that_carry() -> Vec<String> {
     let (connection, netlink, _) = rtnetlink::new_connection().unwrap();
     shoal_spawn::spawn(connection);

@@ -1,4 +1,5 @@
-//! Published ports during an update that changes them. Task 1 is of the old version.
+//! Tests of published ports during an update that changes them. Task 1 runs the old version of the
+//! service.
 
 use super::fixture::{ask, ask_udp, endpoint, port};
 use super::{Web, spread};
@@ -14,7 +15,7 @@ fn both(published: u16, target: u16) -> Vec<PortConfig> {
 }
 
 impl Web {
-    /// Leaves a task at `80:8080`, whatever its service has.
+    /// Makes a task keep the port mapping `80:8080`, whichever ports its service publishes.
     fn keep_old_ports(&mut self, number: u128, addresses: [IpAddr; 2]) {
         let task = self.state.endpoints[&EndpointId::Task(TaskId::from_bits(number))].clone();
         let ports = [Protocol::Tcp, Protocol::Udp].map(|protocol| ((protocol, 80), 8080));

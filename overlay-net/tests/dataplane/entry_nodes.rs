@@ -1,5 +1,5 @@
-//! One client address and port, connecting through several hosts to a service with a single task:
-//! connections that the task itself could not distinguish.
+//! Tests in which a client connects from one address and port, through several hosts, to a service
+//! with a single task. The task could not otherwise tell these connections apart.
 
 use crate::fixture::{
     Container, Host, Space, WAIT_MAX, Wire, endpoint, inside, port, service, state_of, task,
@@ -17,9 +17,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, U
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::mpsc;
 
-/// Published, and served by the task.
+/// A published port on which the task listens.
 const OPEN: u16 = 80;
-/// Published, but the task has no socket for it.
+/// A published port on which the task does not listen.
 const CLOSED: u16 = 81;
 /// The task's last message before it closes a connection.
 const END: &str = "end";
@@ -55,8 +55,8 @@ impl EntryNodes {
         Self { _wire: wire, _router: router, hosts, _backend: backend, client }
     }
 
-    /// For IPv4 and for IPv6: the client's own address, and the addresses of the published port on
-    /// `hosts`.
+    /// Returns, for IPv4 and for IPv6, the client's own address and the addresses of the published
+    /// port on `hosts`.
     fn at(&self, hosts: &[usize], port: u16) -> [(IpAddr, Vec<SocketAddr>); 2] {
         let hosts = || hosts.iter().map(|index| &self.hosts[*index]);
         let v4 = hosts().map(|host| SocketAddr::from((host.wire(), port)));
@@ -114,7 +114,7 @@ fn repeat(mut stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// A client as a server sees it.
+/// Returns the client address that a server saw, with an IPv4-mapped address converted to IPv4.
 fn seen(peer: SocketAddr) -> SocketAddr {
     SocketAddr::new(peer.ip().to_canonical(), peer.port())
 }
@@ -136,7 +136,7 @@ fn dial(kind: SockType, own_port: u16, to: SocketAddr) -> io::Result<OwnedFd> {
     Ok(fd)
 }
 
-/// Sends a message and returns how the task sees the client.
+/// Sends a message, and returns the client address that the task saw.
 fn exchange(by: &mut dyn Talk, what: &str) -> SocketAddr {
     let answer = by.say(what);
     let (seen, said) = answer.split_once(' ').unwrap();
@@ -211,7 +211,7 @@ fn all_talk(mut all: Vec<Box<dyn Talk>>, own: SocketAddr) {
     assert_eq!(different.len(), all.len(), "{ports:?}");
 }
 
-/// The entry hosts, in order; the first host is the task's own.
+/// The orders in which the client connects through the hosts. Host 0 runs the task.
 const ORDERS: [&[usize]; 4] = [&[1, 2], &[1, 2, 0], &[0, 1, 2], &[2, 0, 1]];
 
 #[test]
@@ -246,8 +246,7 @@ fn one_port_of_a_client_enters_by_another_node_soon_after() {
         let work = move || {
             for entry in addresses {
                 let mut stream = Stream::open(6_000, entry);
-                // The server's end waits for any packets of this connection that are still in
-                // flight.
+                // The server closes first, so its end of the connection stays in `TIME_WAIT`.
                 assert_eq!(exchange(&mut stream, END).ip(), own);
                 let mut rest = String::new();
                 assert_eq!(stream.0.read_line(&mut rest).unwrap(), 0);
@@ -258,7 +257,7 @@ fn one_port_of_a_client_enters_by_another_node_soon_after() {
     }
 }
 
-/// How often this thread's network namespace has had to repeat a request for a connection.
+/// Returns the number of SYN retransmissions in this thread's network namespace.
 fn repeated_syns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/net/netstat").unwrap();
     // The first line has the names of TCP's counters, and the second their values.

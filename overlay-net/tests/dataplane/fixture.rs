@@ -1,5 +1,5 @@
-//! Hosts as network namespaces, each with a thread and a runtime of its own, on one wire;
-//! containers in them.
+//! The test fixture: hosts with containers, on one shared link. Each host is a network namespace
+//! with its own thread and runtime.
 
 use crate::carrier::links_that_carry;
 use ipnet::{IpNet, Ipv4Net};
@@ -22,7 +22,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// How long a client waits before it takes a packet for dropped.
+/// How long a client waits before it assumes that a packet was dropped.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 type Job = Box<dyn FnOnce(&tokio::runtime::Runtime) + Send>;
@@ -103,7 +103,7 @@ impl Host {
         self.node.mesh.ipv4.octets()[3]
     }
 
-    /// Its address on the wire.
+    /// Returns the host's IPv4 address on the shared link.
     pub(crate) fn wire(&self) -> Ipv4Addr {
         Ipv4Addr::new(192, 168, 77, self.number())
     }
@@ -244,7 +244,7 @@ impl Container {
     }
 }
 
-/// The response to a client: the server's name and the address that the server saw.
+/// Connects to a server over TCP, and returns its name and the client address that it saw.
 pub(crate) fn ask(
     from: &Space,
     to: impl Into<IpAddr>,
@@ -262,7 +262,7 @@ pub(crate) fn ask(
     received.join().unwrap().map(|text: String| parse(&text))
 }
 
-/// Asks a server over UDP, and returns its name and the client address that it saw.
+/// Queries a server over UDP, and returns its name and the client address that it saw.
 pub(crate) fn ask_udp(
     from: &Space,
     to: impl Into<IpAddr>,
@@ -290,7 +290,7 @@ fn parse(text: &str) -> (String, IpAddr) {
     (name.to_owned(), address.parse().unwrap())
 }
 
-/// A wire that every host and client is on.
+/// The shared link that all hosts and clients are connected to.
 pub(crate) struct Wire(Space);
 
 impl Wire {
@@ -300,7 +300,7 @@ impl Wire {
         Self(space)
     }
 
-    /// Plugs a namespace in as `eth0` with the address number `last`.
+    /// Connects a namespace to the link through `eth0`, with addresses that end in `last`.
     pub(crate) fn plug(&self, space: &Space, last: u8) {
         let own = self.thread();
         let other = space;
@@ -330,8 +330,8 @@ fn pin(netns: &Path) -> String {
     thread.to_owned()
 }
 
-/// Two hosts, joined by a wire and by a device in place of WireGuard's: packets with any address
-/// pass it, as they do between two peers with the right keys.
+/// Creates two hosts, joined by the shared link and by a plain device that replaces WireGuard. That
+/// device passes packets with any address, as WireGuard does between two peers with the right keys.
 pub(crate) fn two_hosts() -> (Wire, [Host; 2]) {
     let wire = Wire::new();
     let hosts = [1, 2].map(|number| host(&wire, number));
@@ -372,8 +372,8 @@ fn open_plane(space: &Space, number: u8) -> DataPlane {
     })
 }
 
-/// Three hosts: as [`two_hosts`], but a router stands between their meshes, which passes on what
-/// the tunnel sends. The last space is the router's.
+/// Like [`two_hosts`], but creates three hosts, with a router between their mesh devices that
+/// forwards the tunnel's packets. Also returns the router's namespace.
 pub(crate) fn three_hosts() -> (Wire, [Host; 3], Space) {
     let wire = Wire::new();
     let router = Space::new();
@@ -437,7 +437,8 @@ pub(crate) fn network(number: u8, internal: bool) -> NetNetwork {
     }
 }
 
-/// An endpoint in network `number` on host `host`: the host's block is /28 number HOST.
+/// Returns an endpoint in network `number`, at offset `place` in the address block of `host`. Host
+/// N has the Nth /28 block of the network.
 pub(crate) fn endpoint(number: u8, host: u8, place: u8) -> Endpoint {
     let last = host * 16 + place;
     Endpoint {
@@ -510,7 +511,7 @@ pub(crate) fn task(id: u8, of: &NetService, host: u8, endpoints: &[Endpoint]) ->
     }
 }
 
-/// Both hosts, networks 1 and 2, and an internal one, 3.
+/// Returns a state with both hosts, the networks 1 and 2, and the internal network 3.
 pub(crate) fn base_state() -> NetState {
     state_of(&[1, 2])
 }

@@ -22,7 +22,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Both hosts with a container each in network 1, which serve `svc-1` at 8080, published at 80.
+/// Two hosts, each with a container in network 1. The containers serve `svc-1` on port 8080, which
+/// is published as port 80.
 struct Web {
     wire: Wire,
     hosts: [Host; 2],
@@ -76,7 +77,7 @@ impl Web {
         self.apply();
     }
 
-    /// A machine on the wire, without any part in the cluster.
+    /// Creates a machine on the shared link that is not part of the cluster.
     fn outsider(&self) -> Space {
         let client = Space::new();
         self.wire.plug(&client, 9);
@@ -164,7 +165,8 @@ fn a_published_port_of_any_host_leads_to_any_backend_which_sees_the_client() {
             assert_eq!(seen, own);
         }
     }
-    // Through a host without a backend.
+    // Take the first host's backend out of rotation, and connect through that host. It must forward
+    // to the other host.
     web.set_rotation(1, false);
     for _ in 0..5 {
         let (name, seen) = ask(&outsider, web.hosts[0].wire(), 80).unwrap();
@@ -188,11 +190,11 @@ fn hosts_and_containers_reach_published_ports_too() {
     assert_eq!(ask(&one.space, one.wire(), 80).unwrap().0, "web-2");
     assert_eq!(ask_udp(&one.space, one.wire(), 80).unwrap().0, "web-2");
     assert_eq!(ask_udp(&one.space, loopback, 80).unwrap().0, "web-2");
-    // From the backend's own host, through the other host and through itself.
+    // The backend's own host reaches the port both through the other host and through loopback.
     assert_eq!(ask(&two.space, one.wire(), 80).unwrap().0, "web-2");
     assert_eq!(ask(&two.space, one.wire6(), 80).unwrap().0, "web-2");
     assert_eq!(ask(&two.space, loopback, 80).unwrap().0, "web-2");
-    // Containers of another network, by either host.
+    // Containers in another network reach the port through either host.
     for host in [1, 2] {
         let client = web.client(2, host);
         for entry in &web.hosts {
@@ -227,14 +229,14 @@ fn networks_are_isolated() {
     assert!(ask_udp(&stranger.space, web.hosts[1].wire(), 2377).is_err());
     assert!(web.hosts[0].drops("mesh_address") > 0);
     assert!(web.hosts[0].drops("daemon_port") > 0);
-    // The outside reaches nothing that is not published.
+    // A machine outside the cluster can reach nothing that is not published.
     let outsider = web.outsider();
     outsider.sh(&format!("ip route add 10.0.0.0/8 via {}", web.hosts[0].wire()));
     assert!(ask(&outsider, web.backends[0].ip(), 8080).is_err());
     assert!(web.hosts[0].drops("unpublished") > 0);
 }
 
-/// Another view of the same namespace.
+/// Returns a second handle to the same network namespace.
 fn clone_of(space: &Space) -> Space {
     let file = space.enter();
     let other = Space::new();
@@ -244,7 +246,7 @@ fn clone_of(space: &Space) -> Space {
     other
 }
 
-/// Sends a datagram in the name of an address.
+/// Sends a datagram with `source` as its source address.
 fn send_as(from: &Space, source: &str, to: &str) {
     let source: IpAddr = source.parse().unwrap();
     let to: IpAddr = to.parse().unwrap();
@@ -280,7 +282,7 @@ fn forged_sources_are_dropped_and_counted() {
 fn no_client_of_a_published_port_poses_as_the_proxy() {
     let mut web = Web::new();
     web.set_rotation(1, false);
-    // The first host plays an entry node that lets in a client with the proxy's source address.
+    // The first host acts as an entry node that forwards a client with the proxy's source address.
     web.hosts[0].space.sh("ip addr add 10.0.1.1/32 dev lo");
     let entry = web.hosts[0].wire();
     let sent = inside(web.hosts[0].space.enter(), move || {
@@ -325,7 +327,8 @@ fn a_service_without_backends_refuses_at_once() {
         let refused = ask(from, to, port).unwrap_err();
         assert!(refused.contains("refused"), "{to}: {refused}");
         let refused = ask_udp(from, to, port).unwrap_err();
-        // A host's own packet does not even leave the socket.
+        // For a datagram that the host itself sends, the send call already fails, with "not
+        // permitted".
         let heard = refused.contains("refused") || refused.contains("not permitted");
         assert!(heard, "{to}: {refused}");
     }
@@ -355,8 +358,8 @@ fn ports_are_published_where_and_for_whom_the_user_says() {
 #[test]
 fn sticky_clients_stay_with_their_backend() {
     let mut web = Web::new();
-    // `nft` must be able to list what there is: other tools of the host call it for their own
-    // tables.
+    // `nft` must be able to list our rules, because other tools on the host run it to manage their
+    // own tables.
     let ruleset = |web: &Web| web.hosts[0].space.sh("nft list ruleset");
     assert!(ruleset(&web).contains("numgen random mod 2 map"));
     web.change_service(|service| service.sticky_s = Some(60));
@@ -388,7 +391,8 @@ fn suspects_get_nothing_and_a_lost_lease_stops_what_must_stop() {
     web.hosts[0].apply(&sees);
     let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 15);
     assert_eq!(answers.keys().collect::<Vec<_>>(), ["web-1"]);
-    // `keep`: a lost lease changes nothing.
+    // With the partition policy `keep`, the node still uses both backends after it has lost its
+    // lease.
     let mut sees = view(&web.state);
     sees.leased = false;
     assert!(!web.hosts[0].apply(&sees).is_empty());
@@ -428,7 +432,8 @@ fn datagrams_leave_a_backend_that_rests_and_connections_one_that_is_gone() {
         String::from_utf8(hear.recv().unwrap()).unwrap()
     };
     assert!(say().starts_with("web-1"));
-    // A connection that stays open to a server that waits for it to end.
+    // Open a long-lived connection, to a server that waits for the client's message before it
+    // closes.
     let server = web.backends[0].space.enter();
     let (ready, listening) = std::sync::mpsc::channel();
     let held = inside(server, move || {
@@ -453,7 +458,7 @@ fn datagrams_leave_a_backend_that_rests_and_connections_one_that_is_gone() {
     held.join().unwrap();
     drop(talk);
     talker.join().unwrap();
-    // Gone for good: the connection is forgotten.
+    // Remove the task's endpoint entirely, which must delete the connection's conntrack entry.
     let id = EndpointId::Task(TaskId::from_bits(1));
     web.state.endpoints.remove(&id);
     let report = web.hosts[1].apply(&view(&web.state));
@@ -494,7 +499,7 @@ fn applying_twice_changes_nothing_and_removal_leaves_nothing() {
     assert!(left.is_empty(), "{left:?}");
 }
 
-/// Prints how long the kernel takes; `--nocapture` shows it.
+/// Prints how long the kernel takes to apply the changes. Run with `--nocapture` to see the times.
 #[test]
 fn a_thousand_services_of_ten_tasks_change_one_by_one() {
     let (_wire, hosts) = two_hosts();

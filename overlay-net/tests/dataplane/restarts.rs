@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-/// Restarts of each host.
+/// How many times each host's daemon is restarted.
 const RESTARTS: u32 = 20;
 
 fn connected(to: SocketAddr) -> UdpSocket {
@@ -37,8 +37,8 @@ fn flood(from: &Space, to: SocketAddr, done: Arc<AtomicBool>) -> JoinHandle<Resu
 #[test]
 fn no_datagram_is_lost_while_daemons_restart() {
     let mut web = Web::new();
-    // As in `--publish 53:53/udp`: on the backend's node, the flow's destination has a published
-    // port's number.
+    // Use the same published and target port, as in `--publish 53:53/udp`. On the backend's node,
+    // the flow's destination port then equals a published port.
     let ports = vec![port(Protocol::Udp, 8080, 8080)];
     web.state.put(NetRecord::Service(service(1, 1, ports)));
     web.set_rotation(1, false);
@@ -107,7 +107,8 @@ fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
     let entry = (web.hosts[0].wire(), 80).into();
     let socket = inside(outsider.enter(), move || connected(entry)).join().unwrap();
     socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])).unwrap();
-    // What a node that only forwards the port is sent while the service has no task.
+    // Reduce the state to what a node that only forwards the port receives while the service has no
+    // task.
     web.state.endpoints = Default::default();
     web.state.leases.clear();
     web.state.networks.clear();

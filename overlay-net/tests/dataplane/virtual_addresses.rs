@@ -1,4 +1,5 @@
-//! The chain that virtual IPs share, and the way to and from a chain of their own.
+//! Tests of the chain that virtual IPs share, and of switching a virtual IP to and from its own
+//! chain.
 
 use crate::fixture::{endpoint, inside, service, task, view};
 use crate::{Web, put_in_rotation, vip};
@@ -8,10 +9,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// The most backends that the shared chain takes.
+/// The maximum number of backends of a virtual IP in the shared chain.
 const SHARED_MAX: u8 = 16;
 
-/// Gives the service the tasks 3 to `last` too. They have no containers.
+/// Adds the tasks 3 to `last` to the service. They have no containers.
 fn add_tasks(web: &mut Web, last: u8) {
     let of = service(1, 1, Vec::new());
     for id in 3..=last {
@@ -23,7 +24,8 @@ fn add_tasks(web: &mut Web, last: u8) {
 fn each_of_few_or_many_backends_gets_the_same_share() {
     const FLOWS_EACH: u16 = 200;
     let mut web = Web::new();
-    // The second host has leased 16 addresses, and the tasks may need more.
+    // Give the second host another address block, because the tasks may need more than its 16
+    // addresses.
     let leased = web.state.leases.get_mut(&(endpoint(1, 2, 0).network_id, web.hosts[1].node.id));
     leased.unwrap().blocks.insert("10.0.1.48/28".parse().unwrap());
     let client = web.client(1, 1);
@@ -74,7 +76,7 @@ fn no_connection_is_lost_while_an_address_gets_and_loses_its_own_chain() {
         }
     });
     for round in (0..).take_while(|round| *round < 200 || sent.load(Ordering::Relaxed) < 1_000) {
-        // All other backends change their places, too.
+        // Toggle the first backend, which also shifts the positions of all other backends.
         put_in_rotation(&mut web.state, 1, round % 2 == 1);
         host.follow(&view(&web.state));
     }
@@ -91,7 +93,8 @@ fn new_addresses_share_one_walk_over_the_connections_and_none_keeps_a_stale_flow
     let mut web = Web::new();
     let client = web.client(1, 1);
     let host = &web.hosts[0];
-    // This flow is from a time when the address of service 9 was a task's.
+    // Insert a stale conntrack entry, as if the virtual IP of service 9 had earlier been a task's
+    // address.
     host.space.sh("conntrack -I -p udp -s 10.0.1.21 -d 10.0.1.209 --sport 4000 --dport 53 -t 600");
     host.apply(&view(&web.state));
     let mut work = Vec::new();

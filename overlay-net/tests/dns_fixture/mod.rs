@@ -1,4 +1,4 @@
-//! A host with containers, their resolver, and name servers outside.
+//! The fixture for DNS tests: a host with containers, their resolver, and upstream name servers.
 
 mod upstream;
 
@@ -38,7 +38,7 @@ pub(crate) struct Fixture {
     dir: Scratch,
 }
 
-/// Runs `body` in namespaces of its own, beside a runtime whose threads are in them too.
+/// Runs `body` in new namespaces, with a runtime whose threads are in those namespaces too.
 pub(crate) fn in_own_namespaces<F: Future<Output = ()>>(
     body: impl FnOnce(Fixture) -> F + Send + 'static,
 ) {
@@ -59,7 +59,7 @@ pub(crate) fn in_own_namespaces<F: Future<Output = ()>>(
 }
 
 impl Fixture {
-    /// Tasks of the service `web`: more than fit into a small answer.
+    /// The number of tasks of the service `web`. Their addresses don't fit into a small DNS answer.
     pub(crate) const TASKS: usize = 40;
 
     fn new() -> Self {
@@ -83,7 +83,7 @@ impl Fixture {
         self.dir.path().join(container)
     }
 
-    /// Makes the container's namespace if it is not there, and opens its resolver.
+    /// Creates the container's namespace if it does not exist, and opens its resolver.
     pub(crate) async fn container(&self, name: &str, options: DnsOptions) {
         if !self.path(name).exists() {
             netns::create(self.path(name)).await.unwrap();
@@ -100,7 +100,7 @@ impl Fixture {
         DnsContainer { id: id(name), netns: self.path(name), networks: vec![BACKEND], options }
     }
 
-    /// A netd of this fixture, as a process of its own.
+    /// Returns a handle to this fixture's netd, which runs as a separate process.
     pub(crate) async fn netd(&self) -> Netd {
         let own = std::env::current_exe().unwrap();
         let exe = own.ancestors().nth(2).unwrap().join("examples/netd");
@@ -110,7 +110,7 @@ impl Fixture {
         Netd::start(options).await.unwrap()
     }
 
-    /// Kills the netd of this fixture as a crash does.
+    /// Kills this fixture's netd, to simulate a crash.
     pub(crate) fn kill_netd(&self) {
         let run_root = self.dir.path().to_string_lossy().into_owned();
         let processes = std::fs::read_dir("/proc").unwrap().filter_map(|entry| {
@@ -189,13 +189,13 @@ impl Fixture {
         self.inside(container, &format!("getent {question}"))
     }
 
-    /// Sockets that wait for packets or connections in the container's namespace.
+    /// Returns the number of listening TCP and UDP sockets in the container's namespace.
     pub(crate) fn listening(&self, container: &str) -> usize {
         self.inside(container, "ss -Hlntu").lines().count()
     }
 
-    /// Asks for `count` names outside at once, and counts the failures that come back while the
-    /// rest waits.
+    /// Sends `count` concurrent queries for external names, and returns how many get SERVFAIL while
+    /// the others are still pending.
     pub(crate) fn flood(&self, container: &str, count: u16) -> usize {
         const WAITING_MAX: u16 = 100;
         let netns = self.path(container);
@@ -243,7 +243,7 @@ pub(crate) fn run(command: &str) {
     assert!(status.success(), "{command}");
 }
 
-/// How this node sees the state: no peer is suspected.
+/// Returns this node's local view of the cluster, with the given suspected peers.
 pub(crate) fn outlook(suspects: &BTreeSet<NodeId>) -> Outlook<'_> {
     Outlook { node_id: NodeId::from_bits(1), suspects, leased: true }
 }

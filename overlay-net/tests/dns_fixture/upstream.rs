@@ -1,4 +1,4 @@
-//! Small name servers that stand for the outside.
+//! Small name servers that act as the upstream servers in tests.
 
 use nix::sched::{CloneFlags, setns};
 use parking_lot::Mutex;
@@ -14,19 +14,19 @@ use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How often a server looks whether it is to end.
+/// How often a server checks whether it should stop.
 const TURN: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy)]
 enum Manner {
-    /// Every name has this address.
+    /// Resolves every name to this address.
     Address(Ipv4Addr),
     Refuse,
-    /// Asks another server, and passes its answer on.
+    /// Forwards each query to this server, and returns its answer.
     Ask(SocketAddr),
 }
 
-/// A server at work; it ends when it is dropped.
+/// A running name server. It stops when it is dropped.
 pub(crate) struct UpstreamServer {
     seen: Arc<Seen>,
     threads: Vec<JoinHandle<()>>,
@@ -36,7 +36,7 @@ pub(crate) struct UpstreamServer {
 struct Seen {
     stop: AtomicBool,
     questions: AtomicUsize,
-    /// Payload size and DO of the last question.
+    /// The EDNS payload size and the "DNSSEC OK" flag of the last query.
     edns: Mutex<Option<(u16, bool)>>,
 }
 
@@ -191,7 +191,7 @@ fn answer(seen: &Seen, question: &[u8], manner: Manner) -> Vec<u8> {
     answer.build_bytes_vec().unwrap()
 }
 
-/// The bytes of a question for an address.
+/// Encodes a DNS query for the address of `name`.
 pub(crate) fn question(name: &str, id: u16) -> Vec<u8> {
     let mut message = Packet::new_query(id);
     let name = Name::new_unchecked(name);

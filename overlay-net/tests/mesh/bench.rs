@@ -1,6 +1,6 @@
-//! `mesh bench`: one and four TCP streams and UDP between two hosts, by raw link, by this device,
-//! and by Debian's wireguard-go, in one run. Needs iperf3, and wireguard-go with wireguard-tools
-//! for the comparison.
+//! `mesh bench` measures one TCP stream, four TCP streams and UDP between two hosts. One run
+//! compares the raw link, this device, and Debian's wireguard-go. Needs iperf3, and wireguard-go
+//! with wireguard-tools for the comparison.
 
 use super::hosts::{Fixture, eventually, in_namespace, ip};
 use std::net::{IpAddr, UdpSocket};
@@ -90,7 +90,7 @@ fn stop(mut child: Child) {
     child.wait().unwrap();
 }
 
-/// Median and 99th percentile of small datagrams there and back.
+/// Returns the median and the 99th percentile of the round-trip time of small datagrams.
 fn round_trips(fixture: &Fixture, target: IpAddr) -> (Duration, Duration) {
     let (ready, port) = std::sync::mpsc::channel();
     let server = in_namespace(&fixture.hosts[1].namespace, move || {

@@ -1,4 +1,4 @@
-//! Connections that are watched while something happens to them.
+//! TCP connections whose data is verified while a test disturbs the mesh.
 
 use super::hosts::{Fixture, Host, in_namespace};
 use std::io::{Read, Write};
@@ -17,8 +17,9 @@ pub(crate) struct Flow {
 }
 
 const BLOCK_BYTES: usize = 16 << 10;
-/// The sender waits for each burst to arrive. The kernel removes a peer only when its encryption
-/// queue runs empty, which an endless stream on the guest's single CPU can prevent.
+/// The number of blocks in one burst. The sender waits for each burst to arrive, because the kernel
+/// removes a peer only when its encryption queue is empty. An endless stream on the guest's single
+/// CPU can prevent that.
 const BURST_BLOCKS: u64 = 16;
 
 fn block(number: u64) -> Vec<u8> {
@@ -27,7 +28,8 @@ fn block(number: u64) -> Vec<u8> {
     block
 }
 
-/// Two nodes that know each other, and a connection from the first to the second that is in use.
+/// Creates two nodes that are each other's peers, and an active connection from the first to the
+/// second.
 pub(crate) fn between_two() -> (Fixture, Flow) {
     let mut fixture = Fixture::new(2);
     fixture.introduce();
@@ -39,7 +41,7 @@ pub(crate) fn between_two() -> (Fixture, Flow) {
 }
 
 impl Flow {
-    /// From one host's mesh address to the other's.
+    /// Starts a connection from the host `from` to the host `to`, whose mesh address is `address`.
     pub(crate) fn start(from: &Host, to: &Host, address: IpAddr) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let bytes = Arc::new(AtomicU64::new(0));
@@ -97,7 +99,7 @@ impl Flow {
         });
     }
 
-    /// Forgets the pauses so far.
+    /// Resets the record of pauses between blocks.
     pub(crate) fn forget_gaps(&self) {
         self.longest_gap_us.store(0, Ordering::Relaxed);
     }
@@ -107,7 +109,7 @@ impl Flow {
         Duration::from_micros(self.longest_gap_us.load(Ordering::Relaxed))
     }
 
-    /// Ends it; every block arrived as it was sent.
+    /// Stops the flow, and checks that every block arrived unchanged.
     pub(crate) fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(end) = self.ends.pop() {

@@ -1,4 +1,5 @@
-//! Hosts as network namespaces at one switch, each with its mesh.
+//! The fixture for mesh tests: hosts that are network namespaces on one switch, each with its own
+//! mesh device.
 
 use ipnet::IpNet;
 use nix::sched::{CloneFlags, setns};
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// Longest time that anything may take that is waited for.
+/// The timeout for every wait in these tests.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bits(1);
@@ -25,7 +26,7 @@ pub(crate) fn on_kernel() -> bool {
     std::env::var("SHOAL_TEST_WIREGUARD").is_ok_and(|choice| choice == "kernel")
 }
 
-/// The device that these tests are about.
+/// Returns the WireGuard implementation under test.
 pub(crate) fn chosen() -> WireGuardChoice {
     if on_kernel() { WireGuardChoice::Kernel } else { WireGuardChoice::Userspace }
 }
@@ -76,7 +77,7 @@ pub(crate) fn in_namespace<T: Send + 'static>(
 
 static SCENES: AtomicU32 = AtomicU32::new(0);
 
-/// Hosts at one switch.
+/// A set of hosts that are connected to one switch.
 pub(crate) struct Fixture {
     pub(crate) switch: String,
     pub(crate) hosts: Vec<Host>,
@@ -97,7 +98,7 @@ pub(crate) struct Host {
 }
 
 impl Fixture {
-    /// This many hosts, with addresses in the mesh, that do not know each other yet.
+    /// Creates `hosts` hosts with mesh addresses. They are not each other's peers yet.
     pub(crate) fn new(hosts: u8) -> Self {
         let number = SCENES.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("shm{}-{number}", std::process::id());
@@ -110,7 +111,7 @@ impl Fixture {
         Self { switch, hosts, version: 1 }
     }
 
-    /// The plan of one host, in which it knows all others.
+    /// Returns the plan for one host, with all other hosts as its peers.
     pub(crate) fn plan(&self, host: usize) -> MeshPlan {
         let own = &self.hosts[host];
         let others = self.hosts.iter().filter(|other| other.node != own.node);
@@ -125,7 +126,7 @@ impl Fixture {
         }
     }
 
-    /// Introduces every host to all others.
+    /// Configures every host with all other hosts as its peers.
     pub(crate) fn introduce(&mut self) {
         self.version += 1;
         for host in 0..self.hosts.len() {
@@ -208,7 +209,7 @@ impl Host {
         host
     }
 
-    /// Whether the device is the kernel's, as the kernel itself says.
+    /// Whether the kernel reports the device as one of its own WireGuard devices.
     pub(crate) fn is_kernels(&self) -> bool {
         let namespace = &self.namespace;
         let device = self.mesh.device();
@@ -265,8 +266,8 @@ impl Host {
         run_on(self.runtime.as_ref().unwrap(), work)
     }
 
-    /// The daemon dies: everything that it had in memory is gone, netd is left alone. Another one
-    /// starts.
+    /// Simulates a crash and restart of the daemon. Its in-memory state is lost, and netd keeps
+    /// running.
     pub(crate) fn restart_daemon(&mut self) {
         self.restart_daemon_with(chosen()).unwrap();
     }
@@ -284,7 +285,7 @@ impl Host {
         Ok(())
     }
 
-    /// Process of the host's netd: the one that holds its lock.
+    /// Returns the pid of the host's netd, which is the process that holds netd's lock.
     pub(crate) fn netd_pid(&self) -> i32 {
         let socket = self.netd.socket().to_owned();
         let stream = std::os::unix::net::UnixStream::connect(socket).unwrap();
@@ -318,7 +319,8 @@ impl Host {
     }
 }
 
-/// A runtime whose threads, and so whose processes, are in the namespace.
+/// Builds a runtime whose threads are in the namespace, so that the processes that they spawn are
+/// too.
 fn runtime_in(namespace: &str) -> Runtime {
     let namespace = namespace.to_owned();
     tokio::runtime::Builder::new_multi_thread()

@@ -1,4 +1,4 @@
-//! Keys change while packets flow.
+//! Tests of key rotation while packets flow.
 
 use super::Test;
 use super::flows::between_two;
@@ -34,7 +34,7 @@ fn change_keys(fixture: &mut Fixture, who: &[usize]) {
         assert!(next.is_some(), "announced before it is used");
         assert_eq!(key_in_use(&fixture.hosts[*host]), old[*host]);
     }
-    // All nodes learn the next keys, and say so.
+    // Send the next keys to all nodes, and then confirm that all have received them.
     fixture.introduce();
     let version = Version(fixture.version);
     for host in &fixture.hosts {

@@ -1,4 +1,4 @@
-//! The daemon and netd come and go.
+//! Tests in which the daemon and netd stop and restart.
 
 use super::Test;
 use super::flows::between_two;
@@ -92,8 +92,8 @@ fn run_root_gone() {
     let device = host.mesh.device().to_owned();
     let namespace = host.namespace.clone();
     let pid = host.netd_pid();
-    // Without its directory nothing can reach netd any more. Neither can the daemon, which would
-    // otherwise start another netd.
+    // Remove netd's directory, so that nothing can connect to netd any more. That includes the
+    // daemon, which would otherwise start another netd.
     std::fs::remove_dir_all(host.dir.path()).unwrap();
     eventually("netd ends", WAIT_MAX, || {
         !std::fs::read_to_string(format!("/proc/{pid}/comm"))
@@ -119,7 +119,7 @@ fn exiting() {
     let host = &mut fixture.hosts[0];
     let netd = host.netd.clone();
     let before = host.netd_pid();
-    // netd gives an open connection some time before it exits.
+    // Keep a connection open, which delays netd's exit for a short time.
     let _open = std::os::unix::net::UnixStream::connect(netd.socket()).unwrap();
     host.run(async move { netd.stop().await }).unwrap();
     host.restart_daemon();
@@ -165,7 +165,7 @@ fn choice() {
     leave(host);
     host.restart_daemon_with(WireGuardChoice::Userspace).unwrap();
     assert!(!host.is_kernels());
-    // A device that carries traffic is not taken away.
+    // With `Auto`, the existing userspace device is kept, because it may be carrying traffic.
     host.restart_daemon_with(WireGuardChoice::Auto).unwrap();
     assert!(!host.is_kernels());
     leave(host);

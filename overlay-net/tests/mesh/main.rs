@@ -1,7 +1,8 @@
-//! The mesh between hosts that are network namespaces, on the real kernel. Needs root; the binary
-//! of these tests is its own `shoal netd`.
+//! Tests of the mesh on the real kernel, between hosts that are network namespaces. They need root.
+//! The test binary also acts as `shoal netd`.
 //!
-//! `SHOAL_TEST_WIREGUARD=kernel` runs them on the kernel's device, where there is one.
+//! `SHOAL_TEST_WIREGUARD=kernel` runs the tests on the kernel's WireGuard device, if the kernel has
+//! one.
 
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -34,7 +35,7 @@ fn main() -> ExitCode {
     own_main::run_all(&groups, ignored)
 }
 
-/// Tests of what the kernel's device does not do: end, and start again.
+/// The tests that stop or restart netd. They don't apply to the kernel's device.
 const USERSPACE_ONLY: &[&str] =
     &["a_killed_netd_is_back_within_a_second", "netd_ends_with_its_run_root"];
 

@@ -1,4 +1,5 @@
-//! Whole overlays on the hosts: what the next daemon knows of the previous one's findings.
+//! Tests with complete overlays, which check that a restarted daemon keeps what the previous daemon
+//! had discovered.
 
 use super::Test;
 use super::hosts::{CLUSTER, Fixture, Host, WAIT_MAX, chosen, eventually, ip, ip_says};
@@ -59,7 +60,8 @@ fn lease() {
     assert!(pair.uses_remote_task());
 }
 
-/// Two hosts, and a service with a task on each that stops in a partition.
+/// Two hosts, and a service with one task on each host. The service's tasks stop in a network
+/// partition.
 struct Pair {
     overlays: Vec<OverlayHandle>,
     state: Arc<NetState>,

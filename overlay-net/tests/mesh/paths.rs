@@ -1,4 +1,4 @@
-//! Peers that are not where they were first looked for.
+//! Tests with peers that are not reachable at their first address.
 
 use super::Test;
 use super::hosts::{Fixture, WAIT_MAX, eventually, ip};
@@ -33,7 +33,7 @@ fn second_address() {
     // A restarted daemon keeps using the peer's second address. Either host may be the one that
     // switched to that address, so both are restarted.
     for (host, plan) in plans.into_iter().enumerate() {
-        // Returns once the old daemon has finished its current step.
+        // Query the status, which waits until the old daemon has finished its current step.
         status(&fixture, host, 1 - host);
         fixture.hosts[host].restart_daemon();
         fixture.send_plan(host, plan);
@@ -62,7 +62,7 @@ fn moves() {
 
 fn relay() {
     let mut fixture = Fixture::new(3);
-    // The first and the third are cut off from each other.
+    // Block the direct path between the first and the third host.
     for (here, there) in [(0, 3), (2, 1)] {
         let namespace = fixture.hosts[here].namespace.clone();
         ip(&format!("-n {namespace} route add blackhole 192.0.2.{there}/32"));
@@ -82,12 +82,12 @@ fn relay() {
     let target = fixture.hosts[2].mesh_ipv4();
     eventually("the way over the relay", 2 * WAIT_MAX, || fixture.pings(0, target.into()));
     assert_eq!(status(&fixture, 0, 2).path, PeerPath::Relay(relay));
-    // The next daemon stays with the relay.
+    // A restarted daemon keeps using the relay.
     fixture.hosts[0].restart_daemon();
     fixture.send_plan(0, plans[0].clone());
     assert_eq!(status(&fixture, 0, 2).path, PeerPath::Relay(relay));
     assert!(fixture.pings(0, target.into()));
-    // The direct way opens, and is taken again.
+    // Unblock the direct path. The hosts must switch back to it.
     for (here, there) in [(0, 3), (2, 1)] {
         let namespace = fixture.hosts[here].namespace.clone();
         ip(&format!("-n {namespace} route del blackhole 192.0.2.{there}/32"));

@@ -26,13 +26,13 @@ fn sizes() {
         flow.finish();
         udp(&fixture, address);
     }
-    // In the other direction too.
+    // Check that traffic also flows in the other direction.
     let flow = Flow::start(b, a, a.mesh_ipv4().into());
     flow.advance(16 << 20);
     flow.finish();
 }
 
-/// Datagrams of sizes around every boundary come back as they were.
+/// Checks that datagrams with sizes around each size limit are echoed unchanged.
 fn udp(fixture: &Fixture, address: IpAddr) {
     let (ready, port) = std::sync::mpsc::channel();
     let server = in_namespace(&fixture.hosts[1].namespace, move || {
@@ -55,7 +55,8 @@ fn udp(fixture: &Fixture, address: IpAddr) {
         socket.connect(target).unwrap();
         socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let mut buffer = vec![0; 65_535];
-        // 1,392 and 1,372 fill one packet; the larger ones are fragments.
+        // Payloads of 1,392 bytes (IPv4) and 1,372 bytes (IPv6) exactly fill one packet. Larger
+        // ones are fragmented.
         for bytes in [1, 2, 1_371, 1_372, 1_373, 1_391, 1_392, 1_393, 4_000, 60_000, 0] {
             let sent: Vec<u8> = (0..bytes).map(|at| (at * 7) as u8).collect();
             socket.send(&sent).unwrap();
@@ -109,7 +110,7 @@ fn hostile() {
     foreign(&fixture);
 }
 
-/// Sends an encrypted frame a second time: its payload arrives once.
+/// Replays an encrypted frame, and checks that its payload is delivered only once.
 fn replay(fixture: &Fixture) {
     let [a, b] = &fixture.hosts[..] else { panic!() };
     let port = b.outside().port();
@@ -189,7 +190,8 @@ fn packet_socket(link: &str) -> OwnedFd {
     fd
 }
 
-/// A packet from an address that is not the sender's does not get out of the device.
+/// Checks that the receiving device drops a packet whose source address does not belong to the
+/// sending peer.
 fn foreign(fixture: &Fixture) {
     let [a, b] = &fixture.hosts[..] else { panic!() };
     ip(&format!("-n {} addr add 10.99.0.9/32 dev lo", a.namespace));

@@ -3,8 +3,8 @@
 use nix::mount::{MntFlags, umount2};
 use std::path::Path;
 
-/// Removed when dropped, along with any mounts on its files, which would otherwise block the
-/// removal.
+/// A temporary directory that is removed when dropped. Mounts on its files are removed first,
+/// because they would block the removal.
 pub(crate) struct Scratch(tempfile::TempDir);
 
 impl Scratch {

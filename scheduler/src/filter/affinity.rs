@@ -1,4 +1,4 @@
-//! The node satisfies the task's affinity and anti-affinity rules.
+//! The filter for nodes that satisfy the task's affinity and anti-affinity rules.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;

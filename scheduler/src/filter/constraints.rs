@@ -1,4 +1,4 @@
-//! The constraints of the service hold for the node.
+//! The filter for nodes that satisfy the service's placement constraints.
 
 use super::rule::{Filter, names};
 use crate::constraint::{Constraint, ConstraintError, Key, Operator, parse};

@@ -1,5 +1,5 @@
-//! The filter that rejects nodes that are nearly out of disk space, unless the task is not new to
-//! the node.
+//! The filter that rejects nodes that are nearly out of disk space, unless the node has the task's
+//! data or ran its predecessor.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
@@ -37,7 +37,8 @@ impl Filter for DiskFilter {
             let nodes = refused.iter().copied().filter(|node| node.disk_shortage() == Some(kind));
             Some(names(nodes)).filter(|it| !it.is_empty()).map(|it| format!("{kind} on {it}"))
         });
-        let fix = "free some of the disk there (`shoal system df` on the node shows what uses it), or add a node";
+        let fix = "free some disk space on the node (run `shoal system df` there to see what uses \
+             it), or add a node";
         (reasons.collect::<Vec<_>>().join("; "), fix.to_owned())
     }
 }

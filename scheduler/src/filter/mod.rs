@@ -116,7 +116,7 @@ impl<'a> Filters<'a> {
         self.platform.admits(candidate) && self.constraints.admits(candidate)
     }
 
-    /// Every filter that refuses this one node.
+    /// Returns the refusal of every filter that rejects this node.
     pub(crate) fn refusals_of(&self, candidate: Candidate<'_>) -> Vec<Refusal> {
         self.all()
             .iter()
@@ -152,7 +152,8 @@ impl<'a> Filters<'a> {
         (!nodes.is_empty()).then(|| refusal(&self.path, &nodes))
     }
 
-    /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.
+    /// Returns one refusal per filter, covering all candidates. Each node is attributed to the
+    /// first filter that rejects it.
     pub(crate) fn aggregate<'n>(
         &self,
         candidates: impl Iterator<Item = Candidate<'n>>,

@@ -1,4 +1,5 @@
-//! The node is part of the mesh, if the task needs an address in a network across hosts.
+//! The filter for nodes that are part of the mesh. It applies to tasks that need an address in an
+//! overlay network.
 
 use super::rule::{Filter, names};
 use crate::node::{Candidate, NodeEntry};
@@ -30,7 +31,8 @@ impl Filter for NetworkFilter {
                 "{} {verb} not part of the overlay network: no WireGuard key is known",
                 names(refused.iter().copied())
             ),
-            "check the daemon log there; a node that has just joined needs a moment".to_owned(),
+            "check the daemon log on the node; if the node has just joined, wait a moment"
+                .to_owned(),
         )
     }
 }

@@ -9,7 +9,8 @@ use crate::request::TaskRequest;
 use shoal_model::task::RefusalKind;
 
 pub(super) struct PathFilter<'a> {
-    /// Each limit, with the name of a node that has its data and is still in the cluster.
+    /// The constraint of each bind mount, with the name of a node that has the mount's data and is
+    /// still in the cluster.
     limits: Vec<(PathLimit<'a>, Option<String>)>,
 }
 
@@ -54,18 +55,19 @@ fn words(path: &str, obstacle: PathObstacle, nodes: &str, home: Option<&str>) ->
     match (obstacle, home) {
         (PathObstacle::Missing, _) => (
             format!("the path `{path}` does not exist on {nodes}"),
-            "mount its disk or put its files there; the task then starts automatically".to_owned(),
+            "mount the disk or create the files at that path; the task then starts automatically"
+                .to_owned(),
         ),
         (PathObstacle::Unanswered, _) => (
             format!("it is not known whether the path `{path}` exists on {nodes}"),
-            "wait, or look there for a file system that hangs, and run `shoal doctor`".to_owned(),
+            "wait, or check the node for a hung file system and run `shoal doctor`".to_owned(),
         ),
         (PathObstacle::DataElsewhere, Some(home)) => (
-            format!("its data in `{path}` is on node `{home}`"),
+            format!("the task's data in `{path}` is on node `{home}`"),
             format!("make node `{home}` able to run the task, or {reassign}"),
         ),
         (PathObstacle::DataElsewhere, None) => {
-            (format!("its data in `{path}` is on a removed node"), reassign)
+            (format!("the task's data in `{path}` is on a removed node"), reassign)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The image has a variant for the node's platform.
+//! The filter for nodes whose platform the image supports.
 
 use super::rule::{Filter, count};
 use crate::node::{Candidate, NodeEntry};

@@ -1,4 +1,4 @@
-//! The node has the plugins that provide the task's volumes.
+//! The filter for nodes that have the plugins that provide the task's volumes.
 
 use super::rule::{Filter, names};
 use crate::node::{Candidate, NodeEntry};
@@ -36,7 +36,8 @@ impl Filter for PluginFilter<'_> {
         (
             format!("volume plugin `{plugin}` is missing on {}", names(refused.iter().copied())),
             format!(
-                "start the plugin there, with its socket at `/run/docker/plugins/{plugin}.sock`"
+                "start the plugin on the node, with its socket at \
+                 `/run/docker/plugins/{plugin}.sock`"
             ),
         )
     }

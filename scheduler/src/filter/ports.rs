@@ -1,4 +1,4 @@
-//! The host ports of the task are free on the node.
+//! The filter for nodes on which the task's host ports are free.
 
 use super::rule::{Filter, count, names};
 use crate::node::{Candidate, NodeEntry};

@@ -65,7 +65,8 @@ impl Filter for ReadyFilter {
             .filter_map(|&(word, kind)| {
                 let verb = match of(kind).count() {
                     0 => return None,
-                    // Only the id of a removed node is left, which tells a user nothing.
+                    // Don't name removed nodes. Only their ids are left, which mean nothing to a
+                    // user.
                     1 if kind == NodeCondition::Removed => {
                         return Some("a node was removed".to_owned());
                     }
@@ -87,7 +88,7 @@ impl Filter for ReadyFilter {
                 "run `shoal node update --availability active {}`, or add a node",
                 node.name()
             ),
-            None => "bring a node back, or add one".to_owned(),
+            None => "bring a node back online, or add a node".to_owned(),
         };
         (reason, fix)
     }

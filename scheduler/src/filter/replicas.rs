@@ -1,4 +1,4 @@
-//! The node has fewer tasks of the service than `--replicas-max-per-node`.
+//! The filter for nodes that have fewer tasks of the service than `--replicas-max-per-node`.
 
 use super::rule::{Filter, count};
 use crate::node::{Candidate, NodeEntry};

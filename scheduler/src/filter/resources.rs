@@ -1,4 +1,4 @@
-//! The node has enough unreserved CPU, memory and generic resources.
+//! The filter for nodes that have enough unreserved CPU, memory and generic resources.
 
 use super::rule::{Filter, count};
 use crate::node::{Candidate, NodeEntry};
@@ -101,7 +101,7 @@ fn cores(nano_cpus: i64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// `200 MiB`: rounded up.
+/// Formats a number of bytes for display, rounded up, such as `200 MiB`.
 fn bytes(count: i64) -> String {
     const UNITS: [(&str, i64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     for (unit, size) in UNITS {

@@ -6,7 +6,7 @@ use shoal_model::task::RefusalKind;
 /// The maximum number of names that a refusal lists before it says "and n more".
 pub(super) const NAMES_MAX: usize = 3;
 
-/// One reason for which a node can't take a task.
+/// A check that rejects nodes for a task, for one kind of reason.
 pub(crate) trait Filter {
     fn kind(&self) -> RefusalKind;
     /// Whether the node may take the task.
@@ -16,7 +16,7 @@ pub(crate) trait Filter {
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String);
 }
 
-/// `1 node`, `3 nodes`.
+/// Formats a number of nodes, such as `1 node` or `3 nodes`.
 pub(super) fn count(nodes: usize) -> String {
     match nodes {
         1 => "1 node".to_owned(),
@@ -24,7 +24,7 @@ pub(super) fn count(nodes: usize) -> String {
     }
 }
 
-/// `` `a`, `b`, `c` and 4 more ``.
+/// Formats the names of nodes as a short list, such as `` `a`, `b`, `c` and 4 more ``.
 pub(super) fn names<'n>(nodes: impl Iterator<Item = &'n NodeEntry>) -> String {
     let mut rest = 0;
     let mut shown: Vec<String> = Vec::new();

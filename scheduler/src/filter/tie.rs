@@ -1,4 +1,5 @@
-//! Co-location: the node is the one that the task shares with the rest of its group.
+//! The co-location filter, which accepts only the node that the task must share with the rest of
+//! its group.
 
 use super::rule::Filter;
 use crate::node::{Candidate, NodeEntry};
@@ -9,8 +10,8 @@ pub(super) struct TieFilter<'a>(pub(super) Option<&'a Tie>);
 
 impl Filter for TieFilter<'_> {
     fn kind(&self) -> RefusalKind {
-        // Once a group has its node, it is pinned there just as data is, so the refusal is reported
-        // like a volume refusal.
+        // Once a co-located group has a node, it is pinned there like a task with a volume. So
+        // report the refusal as a volume refusal.
         let has_node = self.0.is_some_and(|tie| !tie.nodes.is_empty());
         if has_node { RefusalKind::Volume } else { RefusalKind::Affinity }
     }

@@ -81,18 +81,18 @@ pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> St
     let replacement = if !volume.has_local_data() && is_silent {
         format!("run `shoal node rm {node}` and `shoal volume rm --cluster {name}`")
     } else if !volume.has_local_data() {
-        format!("have the managers forget the volume: `shoal volume rm --cluster {name}`")
+        format!("remove the volume from the cluster: `shoal volume rm --cluster {name}`")
     } else if answers && !volume.status.awaits_data {
-        format!("move the volume to a node that can: `shoal volume move {name} NODE`")
+        format!("move the volume to a suitable node: `shoal volume move {name} NODE`")
     } else if volume.whole_copies().next().is_some() {
         format!("fail over to a standby copy: `shoal volume failover {name}{flag}`")
     } else if volume.policy.backup.is_some() && volume.status.backups.last_success.is_some() {
         format!("restore its last backup: `shoal volume restore {name}{flag}`")
     } else if volume.policy.backup.is_some() {
         format!(
-            "restore a backup if `shoal volume backups {name}` lists one (none is known): `shoal \
-             volume restore {name}{flag}`, or start with an empty volume: `shoal volume reset \
-             {name}{flag}`"
+            "restore a backup with `shoal volume restore {name}{flag}` (no backup is known; check \
+             with `shoal volume backups {name}`), or start with an empty volume: `shoal volume \
+             reset {name}{flag}`"
         )
     } else {
         format!(
@@ -105,7 +105,7 @@ pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> St
     } else if answers && !volume.status.awaits_data {
         format!("make node `{node}` able to run the task, or {replacement}")
     } else if answers && volume.epoch == 1 {
-        format!("repeat `shoal volume adopt` if that has failed, or {replacement}")
+        format!("repeat `shoal volume adopt` if it failed, or {replacement}")
     } else {
         replacement
     }

@@ -31,8 +31,8 @@ impl Layout {
         }
     }
 
-    /// Whether `released` has only grown. A new variant comes last; a new field has a tag, and may
-    /// stand anywhere.
+    /// Whether this layout is a compatible extension of `released`. New variants must come last.
+    /// New fields are tagged, so they may be anywhere.
     pub(crate) fn extends(&self, released: &Self) -> bool {
         let has_order = match self.kind {
             Kind::Enum => self.members.starts_with(&released.members),

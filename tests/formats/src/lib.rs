@@ -17,21 +17,21 @@ use std::path::{Path, PathBuf};
 
 const ADVICE: &str = "see docs/explanations/formats.md";
 
-/// A type that goes to a disk or to another node.
+/// A type that is written to disk or sent to another node.
 pub struct Message {
     name: &'static str,
-    /// Decodes and encodes.
+    /// Decodes the bytes and encodes the value again.
     again: fn(&[u8]) -> Option<Vec<u8>>,
     samples: fn(&mut Maker) -> Vec<Vec<u8>>,
 }
 
-/// `name` marks the samples of `T` in the files.
+/// Describes the type `T`. `name` labels its samples in the golden files.
 pub const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Message {
     let again = |bytes: &[u8]| encode(&decode::<T>(bytes).ok()?).ok();
     Message { name, again, samples: maker::samples::<T> }
 }
 
-/// Values that together have every variant of `T`, and of the types in it.
+/// Returns sample values that together cover every variant of `T` and of its nested types.
 ///
 /// # Panics
 /// If `T` does not read what it writes.
@@ -77,7 +77,7 @@ fn is_unchanged(sample: &str, messages: &[Message]) -> Option<bool> {
     Some((message.again)(&bytes)? == bytes)
 }
 
-/// The place for this version's file `name`, if that has yet to be written.
+/// Returns the path of this version's golden file `name`, if that file has yet to be written.
 ///
 /// # Panics
 /// If the file is missing, and `SHOAL_UPDATE_GOLDEN` is not set.
@@ -93,7 +93,7 @@ pub fn missing(name: &str) -> Option<PathBuf> {
     Some(path)
 }
 
-/// The file `name` of each release that has one.
+/// Returns the path of the golden file `name` in each release that has one.
 pub fn released(name: &str) -> Vec<PathBuf> {
     let directories =
         std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the checkout is readable");

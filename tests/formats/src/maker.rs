@@ -1,4 +1,5 @@
-//! Makes sample values of any type, by answering its `Deserialize`.
+//! Generates sample values of any type, by acting as the deserializer for its `Deserialize`
+//! implementation.
 
 use crate::layout::{Kind, Layout};
 use serde::de::value::{Error, U32Deserializer};
@@ -15,12 +16,14 @@ const TEXTS: [&str; 4] = [
     "sha256:abababababababababababababababababababababababababababababababab",
 ];
 
-/// A message has shown all of its variants when this many values in a row had no new one.
+/// All variants of a message count as covered once this many consecutive values have added no new
+/// variant.
 const TRIES_MAX: usize = 500;
 /// Below this depth lists and options are empty, so that recursive types end.
 const DEPTH_MAX: usize = 24;
 
-/// Encoded values that together have every variant and added field which `maker` has not shown yet.
+/// Returns encoded values that together cover every variant and added field that `maker` has not
+/// generated yet.
 pub(crate) fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
     let mut samples = Vec::new();
     let mut tries = 0;
@@ -61,11 +64,11 @@ fn tags(bytes: &[u8]) -> BTreeSet<Tag> {
     sections.expect("sections follow the format").0.into_iter().map(|(tag, ..)| tag).collect()
 }
 
-/// A type's name, and the number of a field or variant in it.
+/// A type's name, and the index of one of its fields or variants.
 type Site = (&'static str, usize);
 
-/// Makes values in which every option is set and every list has one item. Enums take their variants
-/// in turn.
+/// Generates values in which every option is set and every list has one item. Enums cycle through
+/// their variants.
 #[derive(Default)]
 pub(crate) struct Maker {
     /// The layouts of all types that the maker has met.

@@ -1,4 +1,4 @@
-//! Gives one target to libFuzzer. `cargo xtask fuzz` builds and runs this program.
+//! Runs one fuzz target under libFuzzer. `cargo xtask fuzz` builds and runs this program.
 //!
 //! `SHOAL_FUZZ_TARGET` names the target; without it, the program prints all names. It first writes
 //! the target's seeds to `seeds/` and its dictionary to `dictionary`, in the working directory.
@@ -34,8 +34,8 @@ fn prepare() -> std::io::Result<()> {
     std::fs::write("dictionary", target.words.split(' ').map(line).collect::<String>())
 }
 
-/// libFuzzer's signal handler needs a stack of its own to save an input that has overflowed the
-/// usual one.
+/// Installs an alternate signal stack, which libFuzzer's signal handler needs to save an input that
+/// caused a stack overflow.
 fn add_signal_stack() {
     let memory = vec![0_u8; 1 << 20].leak();
     let stack =

@@ -29,8 +29,8 @@ mod ci {
         with_hosts(3, 2, QUICK_SAMPLES, async |test| {
             test.cluster().join_all().await.unwrap();
             test.wait_ready(5).await;
-            // The lease and the node timeout are raised, because the browser keeps the machine
-            // busy. Those of `allow_slow_restarts` would make the test too long.
+            // Raise the lease and the node timeout, because the browser keeps the machine busy. The
+            // values of `allow_slow_restarts` would make the test too long.
             test.set_labels(json!({ "shoal.lease": "6s", "shoal.down-limit": "7s" })).await;
             play(test, "clients/dashboard cluster", &[]).await;
         });

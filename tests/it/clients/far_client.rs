@@ -1,4 +1,5 @@
-//! A client that is far from its daemon. The relay `delay.py` counts its round trips and its bytes.
+//! A client with a high-latency link to its daemon. The relay `delay.py` counts its round trips and
+//! its bytes.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// `build` makes a program that names its target, unless there is a file `broken`.
+/// A fake `cargo`. Its `build` creates a program that prints its target, unless a file named
+/// `broken` exists.
 const CARGO: &str = include_str!("stand_in_cargo.sh");
 
 /// A home directory with xtask in its target directory, and a `PATH` without Node.js.
@@ -19,8 +20,8 @@ impl Computer {
         for dir in ["target/host/debug", "tools"] {
             fs::create_dir_all(computer.path(dir)).unwrap();
         }
-        // Another process writes the programs. One of this process's forks could hold them open,
-        // and so keep them from starting.
+        // Write the programs from another process. A fork of this process could inherit their open
+        // descriptors, which would keep them from being executed.
         let script = r#"cp "$0" target/host/debug/xtask; printf %s "$1" >tools/cargo
             printf '#!/bin/sh\necho /\n' >tools/rustc; chmod +x tools/*; ln -s "$(command -v mkdir)" tools/"#;
         let mut shell = Command::new("sh");
@@ -33,7 +34,7 @@ impl Computer {
         self.0.path().join(below_home)
     }
 
-    /// Whether it succeeds, and what it prints.
+    /// Runs xtask, and returns whether it succeeded and its output.
     fn xtask(&self, args: &[&str]) -> (bool, String) {
         let path = std::env::join_paths([self.path("tools"), self.path(".local/bin")]).unwrap();
         let mut xtask = Command::new(self.path("target/host/debug/xtask"));
@@ -67,7 +68,8 @@ fn install_puts_the_program_on_the_path_and_leaves_no_servers_binary_of_an_earli
     let elsewhere = computer.path("elsewhere");
     let (succeeded, printed) = computer.xtask(&["install", "--dir", elsewhere.to_str().unwrap()]);
     assert!(succeeded && elsewhere.join("shoal").exists(), "{printed}");
-    assert!(printed.contains(&format!("your PATH has `{}` first", program.display())), "{printed}");
+    let warning = format!("`{}` comes first in your PATH", program.display());
+    assert!(printed.contains(&warning), "{printed}");
 
     let (succeeded, printed) = computer.xtask(&["install", "x86"]);
     assert!(!succeeded && printed.contains("use amd64 or arm64"), "{printed}");

@@ -1,4 +1,4 @@
-//! The client alone, which is the `shoal` of a Mac, against a real daemon.
+//! Tests the client-only build of `shoal`, which is the one for macOS, against a real daemon.
 
 use crate::harness::{CHECKS, TestCluster, portable_program, script, with_cluster};
 use std::process::{Command, Output};
@@ -32,7 +32,8 @@ fn without_a_server_the_client_alone_says_how_to_get_one() {
     }
 }
 
-/// Runs a script whose `shoal` is the client alone. It finds nothing in `/proc`, as on a Mac.
+/// Runs a script in which `shoal` is the client-only build. It finds nothing in `/proc`, as on a
+/// Mac.
 async fn play(test: &TestCluster, script: &str) {
     let program = portable_program();
     let shoal = format!(

@@ -22,14 +22,14 @@ use std::time::{Duration, Instant};
 
 const BOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
-/// The reader's playground. The test has one of its own.
+/// The playground directory that the tutorial names. The test uses its own directory instead.
 const PLAYGROUND: &str = "/var/tmp/shoal-playground";
-/// Ends a block that hangs.
+/// Timeout for one block of commands, in seconds.
 const BLOCK_SECONDS_MAX: &str = "180";
 /// How long a `repeat` block may take to pass. After an outage, a condition can outlast its cause
 /// by a minute.
 const REPEAT_MAX: Duration = Duration::from_secs(120);
-/// The time between two looks at something that is not ready yet.
+/// The polling interval while waiting for something to become ready.
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[test]

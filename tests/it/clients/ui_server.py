@@ -231,7 +231,7 @@ def stacks_are_edited(page):
     plan = edit(text, Plan=True, Prune=True)
     equal((plan["Changes"], [service["Changes"] for service in plan["Services"]]), ([], [[]]))
     said = edit(text.replace("    image:", f"    env_file: {os.getcwd()}/filed\n    image:"), 400)["message"]
-    assert "no other file is read here" in said, said
+    assert "only the Compose file itself is available" in said, said
     said = edit(text.replace("inline", "other"), 400)["message"]
     assert "`shop_other` does not exist" in said, said
     equal(edit(text.replace("hello", "'hi-${OPERATOR}'"))["Version"], 2)

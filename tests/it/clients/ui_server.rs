@@ -1,5 +1,5 @@
-//! The server of `shoal ui`, without a browser: who gets in, what the daemon refuses, streams, the
-//! terminal and stacks.
+//! Tests the server of `shoal ui` without a browser: authentication, requests that the daemon
+//! refuses, streams, the terminal and stacks.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

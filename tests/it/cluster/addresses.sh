@@ -66,7 +66,7 @@ three_managers() {
     for node in manager{1..3} worker1; do host reboot "$node"; done
     soon has 'no longer has its address 10.99.0.11' status
     got_has 'shoal join --token none'
-    has 'found its cluster again' shoal join --token none 10.99.0.{22..24}
+    has 'reconnected to its cluster' shoal join --token none 10.99.0.{22..24}
     for number in 1 2 3; do soon manages_at "manager$number" "10.99.0.2$number"; done
     soon is_at worker1 10.99.0.24
     serves manager2

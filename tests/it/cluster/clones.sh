@@ -4,7 +4,7 @@
 
 flagged() { shoal status --format '{{range .Conditions}}{{.Kind}} {{.Severity}} {{.Reason}} {{.Command}} {{end}}.' || true; }
 is_settled() { lacks node_cloned flagged && got_has .; }
-is_kept_out() { has 'another machine is this node' on "$1" docker info -f '{{.Swarm.Error}}'; }
+is_kept_out() { has "another machine has this node's identity" on "$1" docker info -f '{{.Swarm.Error}}'; }
 runs() { is "$2" lines on "$1" containers db; }
 write() { on "$1" within db sh -c "echo $2 >/data/row; sync"; }
 row_on() { cat "$HOSTS/$1/data/volumes/rows/_data/row"; }
@@ -27,7 +27,7 @@ worker() {
     has '10.99.0.2 is the node, 10.99.0.3 is kept out' flagged
     has 'shoal node choose worker1 10.99.0.2' flagged
     is_kept_out copy; runs copy 0; serves manager1 new
-    refused 'another machine is this node' on copy shoal join --token "$(shoal join-token -q worker)" 10.99.0.1
+    refused "another machine has this node's identity" on copy shoal join --token "$(shoal join-token -q worker)" 10.99.0.1
 
     # The clone is the first to reach a new leader, and the original comes back with a new boot.
     host kill worker1; host restart manager1; host restart copy
@@ -46,7 +46,7 @@ worker() {
     soon lacks 10.99.0.4 flagged
     is old row_on late
 
-    refused 'name one of these: 10.99.0.2, 10.99.0.3' shoal node choose worker1 10.99.0.9
+    refused 'choose one of these: 10.99.0.2, 10.99.0.3' shoal node choose worker1 10.99.0.9
     shoal node choose worker1 10.99.0.3
     soon runs copy 1
     runs worker1 0; is_kept_out worker1
@@ -72,7 +72,7 @@ only_manager() {
     runs copy 0
     is false on copy docker info -f '{{.Swarm.ControlAvailable}}'
     refused 'force-new-cluster' shoal node choose manager1 10.99.0.2
-    refused 'its cluster still answers' on copy shoal init --force-new-cluster
+    refused 'its cluster still responds' on copy shoal init --force-new-cluster
     shoal node choose manager1 10.99.0.1
     soon is_settled
 

@@ -129,8 +129,8 @@ no_quorum() {
         host start $node
     done
     # This part of the text comes after the others were asked.
-    soon has 'no leader has answered' fault manager2
-    soon has 'no leader has answered' fault manager3
+    soon has 'no leader has responded' fault manager2
+    soon has 'no leader has responded' fault manager3
     has "$sound" fault manager2
     has 'raft.key` is missing' fault manager3
     refused 'shoal init --force-new-cluster' on manager2 shoal status

@@ -7,7 +7,8 @@ use crate::harness::with_hosts;
 /// Everything that a cluster must be able to do at a distance.
 const ALL_PARTS: &str = "rest release big_config move reach writes failover";
 
-/// Plays these parts with the default time limits. The far hosts lose 1 % of their packets.
+/// Runs these parts of the script with the default time limits. The distant hosts lose 1 % of their
+/// packets.
 fn far(hosts: &str, round_trip_ms: u32, parts: &str) {
     let line = format!("cluster/distance {hosts} {round_trip_ms} 1 {parts}");
     with_hosts(3, 2, &[], async |test| play(test, &line, &[]).await);

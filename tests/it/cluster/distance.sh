@@ -52,9 +52,9 @@ write() { post "$1" /configs/create "{\"Name\": \"note-$SRANDOM\", \"Data\": \"e
 if [ "$4" = no_vote ]; then
     shoal init
     join "$far" || true
-    soon grep -q 'so it gets no vote' "$HOSTS/manager1/daemon.log"
+    soon grep -q "so it can't become a voter" "$HOSTS/manager1/daemon.log"
     write manager1
-    soon_seconds=120 soon refused "there is no vote for \`$far\`" shoal status
+    soon_seconds=120 soon refused "\`$far\` can't vote yet" shoal status
     shoal node demote "$far"
     soon is Leader managers
     # The other fix.

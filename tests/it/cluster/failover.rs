@@ -1,4 +1,4 @@
-//! Hosts that die, cables that are pulled, daemons that are killed.
+//! Failover after a host failure, a network disconnection, or a killed daemon.
 
 use crate::harness::{TestCluster, eventually, with_cluster, within};
 use nix::sys::signal::Signal;
@@ -29,8 +29,8 @@ fn root_tasks_of_a_killed_host_run_elsewhere() {
     with_cluster(1, 3, async |test| {
         test.shoal("manager1", &format!("svc create --name web --replicas 8 {SLEEP}")).await;
         let before = test.running("manager1", "web").await;
-        // A frozen container keeps neither its host from dying nor the playground from being
-        // removed.
+        // Add paused containers, which must not prevent killing their host or removing the
+        // playground.
         for (host, network) in [("worker1", "bridge"), ("worker2", "bridge"), ("worker3", "host")] {
             test.shoal(host, &format!("run -d --name frozen --network {network} {SLEEP}")).await;
             test.shoal(host, "pause frozen").await;
@@ -41,7 +41,7 @@ fn root_tasks_of_a_killed_host_run_elsewhere() {
         let untouched = before.iter().filter(|(_, node)| node != "worker1");
         assert!(untouched.clone().all(|row| after.contains(row)), "{before:?} → {after:?}");
 
-        // The machine comes back: its stale tasks are gone, it takes new ones.
+        // After the machine reboots, its stale tasks are gone and it accepts new ones.
         test.cluster_mut().reboot("worker1").await.unwrap();
         test.wait_ready(4).await;
         eventually("the stale containers are gone", async || {
@@ -106,8 +106,8 @@ fn root_killed_daemon_finds_its_containers_again() {
     });
 }
 
-/// Containers of `host` that really run, whatever its daemon can still say: processes below its
-/// cgroup.
+/// Counts the containers that really run on `host`, from the processes below its cgroup. This works
+/// without its daemon.
 fn sleepers(test: &TestCluster, host: &str) -> usize {
     let parent = format!("{}/", test.cluster().host(host).unwrap().cgroup_parent);
     std::fs::read_dir("/proc")

@@ -1,4 +1,4 @@
-//! A failover makes nothing worse, and a narrow link causes none. The script is `harmless.sh`.
+//! A failover does no harm, and a slow link does not cause one. The script is `harmless.sh`.
 
 use crate::harness::story::play;
 use crate::harness::with_cluster;

@@ -14,13 +14,13 @@ use std::time::Duration;
 
 const MANAGERS: [&str; 3] = ["manager1", "manager2", "manager3"];
 
-/// More entries than stay in the log behind a snapshot.
+/// More entries than the Raft log retains after a snapshot.
 const SMALL_WRITES: u64 = 1_400;
 
 /// The number of large writes, which together fill more than one segment of the log.
 const LARGE_WRITES: u32 = 18;
 
-/// Makes services one after the other, so that each is an entry of its own.
+/// Creates services one after the other, so that each is a separate log entry.
 fn write_many(test: &TestCluster, host: &str) {
     let identity = stored(test, host);
     let addr = SocketAddr::new(test.cluster().host(host).unwrap().address.into(), 2377);

@@ -15,8 +15,8 @@ fn root_wrong_and_used_up_tokens_are_refused() {
             let refusal = test.refused("worker1", &format!("join --token {wrong} {address}")).await;
             assert!(refusal.contains("token"), "{refusal}");
         }
-        // With a token of another cluster, the digest of the root does not fit, and the secret is
-        // never sent.
+        // With another cluster's token, the digest of the root certificate does not match, so the
+        // secret is never sent.
         let (prefix, rest) = token.split_at("SHTKN-1-".len());
         let flipped = if rest.starts_with('1') { "2" } else { "1" };
         let other = format!("{prefix}{flipped}{}", &rest[1..]);
@@ -29,7 +29,7 @@ fn root_wrong_and_used_up_tokens_are_refused() {
         test.shoal("worker1", &format!("join --token {} {address}", fresh.trim())).await;
         let refusal =
             test.refused("worker2", &format!("join --token {} {address}", fresh.trim())).await;
-        assert!(refusal.contains("used up"), "{refusal}");
+        assert!(refusal.contains("already been used"), "{refusal}");
         test.wait_ready(2).await;
     });
 }
@@ -48,7 +48,7 @@ fn root_promotion_and_demotion_change_the_quorum_and_the_last_one_is_refused() {
             })
             .await;
         }
-        // The new managers answer.
+        // The newly promoted managers serve API requests.
         test.shoal("worker1", "svc create -d --name web --replicas 0 busybox").await;
         assert_eq!(test.shoal("worker2", "svc ls --format {{.Name}}").await, "web\n");
 
@@ -181,7 +181,8 @@ fn root_slot_of_a_removed_node_runs_elsewhere_only_when_it_has_stopped() {
     });
 }
 
-/// Takes the node of a slow task away.
+/// Calls `take_away` on the node of a task that is slow to stop, and checks that the replacement
+/// starts only after that task has stopped.
 fn a_slot_moves_once_it_has_stopped(take_away: impl AsyncFnOnce(&TestCluster, &str)) {
     with_cluster(1, 2, async |test| {
         let shared = test.dir().join("shared");
@@ -240,7 +241,8 @@ fn root_failed_join_is_repeated_with_the_same_token_by_the_same_node() {
         let token = test.shoal("manager1", "join-token -q worker").await;
         let address = test.cluster().host("manager1").unwrap().address;
         let join = format!("join --token {} {address}", token.trim());
-        // The node gets its certificate, and can't start its agent.
+        // Put a file in place of the agent's directory, so that the node gets its certificate but
+        // can't start its agent.
         let agent = test.cluster().host("worker1").unwrap().dir.join("data/agent");
         std::fs::write(&agent, "in the way").unwrap();
         let refusal = test.refused("worker1", &join).await;

@@ -118,8 +118,8 @@ mod ci {
             let writer = only(test, "worker2", "writer").await;
             more_writes(test, &writer).await;
 
-            // The fenced task is the clock: once it has stopped, every lease in the cluster is
-            // over.
+            // The fenced task serves as a timer: once it has stopped, every lease in the cluster
+            // has expired.
             test.cluster_mut().host_mut("manager1").unwrap().kill().await.unwrap();
             eventually("the fenced task gets its stop signal", async || {
                 let log = test.shoal("worker1", &format!("logs {clock}")).await;
@@ -134,7 +134,8 @@ mod ci {
             })
             .await;
 
-            // The manager takes the database's node for dead, but only its daemon is.
+            // Kill only the daemon of the database's node. The manager then considers the whole
+            // node dead.
             test.cluster_mut().host_mut("worker1").unwrap().kill_daemon().await.unwrap();
             test.wait_status("worker1", "Down").await;
             more_writes(test, &writer).await;
@@ -202,7 +203,7 @@ mod ci {
             }
             std::fs::remove_dir_all(volumes.join("unmounted")).unwrap();
 
-            // Twice, since a reboot must not use up the restart attempts.
+            // Reboot twice, to check that a reboot does not use up the restart attempts.
             for _ in 0..2 {
                 test.cluster_mut().reboot("worker1").await.unwrap();
                 let plain = only(test, "worker1", "plain").await;

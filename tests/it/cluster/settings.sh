@@ -84,7 +84,7 @@ damaged_record() {
 
 # shellcheck disable=SC2016 # Single quotes hold plain backticks, or text that is expanded later.
 bridge_of_the_cluster() {
-    refused "data path's address" docker swarm init --data-path-addr 0.0.0.0
+    refused "invalid data path address" docker swarm init --data-path-addr 0.0.0.0
     docker swarm init
     create() { docker service create -d --no-resolve-image --name "$1" --stop-signal KILL "${@:2}" busybox sh -c 'echo hello >/tmp/index.html; httpd -f -h /tmp'; }
     docker network create --config-only --subnet 10.66.0.0/24 here

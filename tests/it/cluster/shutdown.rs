@@ -7,8 +7,8 @@ use crate::harness::on_host::on_host;
 use crate::harness::{TestCluster, eventually, script, with_cluster};
 use nix::sys::signal::Signal;
 
-/// Notes its starts and its stop signal in the file `$1`. After that signal it runs on until
-/// `/gate/$0` exists.
+/// A script that logs its starts and its stop signal to the file `$1`. After that signal it keeps
+/// running until `/gate/$0` exists.
 const SLOW_TO_STOP: &str =
     "trap 'echo INT >>$1; until [ -e /gate/$0 ]; do sleep 0.05; done; exit' INT
     echo start >>$1; sleep 9999 & wait";
@@ -44,7 +44,7 @@ async fn wait_node_of(test: &TestCluster, service: &str, node: &str) {
     .await;
 }
 
-/// Waits until the managers have a session with the node's next boot.
+/// Waits until the node has rebooted and has a new session with the managers.
 async fn wait_back(test: &TestCluster, node: &str) {
     let format = "{{.Status.State}}/{{.Spec.Availability}}/{{json .Status}}";
     let host = test.cluster().host("manager1").unwrap();

@@ -71,7 +71,7 @@ neighbouring_ports() {
     soon on 1 net check
     on 2 network inspect -v net | grep '"web"'
     # The first member's bulk port has moved, and is closed to containers there too.
-    moved=$(sed -n '/was moved for another daemon/{s/.*port=//p;q}' daemon.log)
+    moved=$(sed -n '/changed the bulk port because another daemon/{s/.*port=//p;q}' daemon.log)
     soon eval "nft list ruleset | grep -A5 'set daemon_ports' | grep -w ${moved:?}"
 
     # A member that leaves takes only its own routes and rules along.
@@ -99,7 +99,7 @@ tunnel_of_a_killed_member() {
     member 1; on 1 init; serve 1 --name web -p 8080:80; soon is m1 answers 127.0.0.1:8080
     kill -9 "${pid[1]}"
     # Its task still runs, and is not cut off.
-    member 3; on 3 init; grep 'a member of another cluster' daemon.log; on 3 leave --force
+    member 3; on 3 init; grep 'a node of another cluster' daemon.log; on 3 leave --force
     soon is m1 answers 127.0.0.1:8080
     mv d1 gone
     on 3 init; serve 3 --name web -p 8080:80; soon is m3 answers 127.0.0.1:8080

@@ -113,7 +113,8 @@ fn root_a_start_waits_for_a_copy_in_progress() {
         })
         .await;
         start.write_all(b"POST /containers/box/start HTTP/1.1\r\n\r\n").unwrap();
-        // A container that starts later has run to its end before the copy goes on.
+        // Run another container to completion before the copy continues, which gives the pending
+        // start time to proceed.
         test.shoal("manager1", "run --rm busybox true").await;
         copy.write_all(&upload[512..]).unwrap();
         assert_eq!((status(&mut copy), status(&mut start)), (200, 204));

@@ -100,8 +100,8 @@ fn root_container_lives_and_dies_within_its_limits() {
 #[test]
 fn root_container_that_takes_too_much_is_killed_and_reported() {
     with_hosts(1, 0, &[], async |test| {
-        // The kernel kills the container's greediest process. The process that waits for that one
-        // exits normally.
+        // The kernel's OOM killer kills the container's largest process. A process that waits for
+        // the killed one exits normally.
         let hungry = "run -d --name hungry --memory 16m --memory-swap 16m busybox \
                       dd if=/dev/zero of=/dev/null bs=64M count=1";
         test.shoal("manager1", hungry).await;
@@ -113,7 +113,8 @@ fn root_container_that_takes_too_much_is_killed_and_reported() {
         })
         .await;
         let filters = ["events", "--since", "1", "--until", "0s", "--filter", "event=oom"];
-        // The client queries by whole seconds, so the current second is reported later.
+        // Retry, because the client queries by whole seconds, so events of the current second
+        // appear only later.
         eventually("the engine tells it", async || {
             let events = test.docker("manager1", &filters).await;
             if events.contains("container oom") { Ok(()) } else { Err(events) }

@@ -58,8 +58,8 @@ fn root_portainer_recreates_containers() {
 /// Sends `METHOD PATH` with a body.
 type Api<'a> = &'a dyn Fn(&str, Value) -> Value;
 
-/// Lets `tool` renew a container on the default bridge, and one on two networks with a fixed
-/// address and an alias.
+/// Lets `tool` recreate two containers: one on the default bridge, and one on two networks with a
+/// fixed address and an alias.
 fn renews(version: &str, tool: fn(Api<'_>, &Value)) {
     with_hosts(1, 0, &[], async |test| {
         let test = &*test;
@@ -94,7 +94,8 @@ fn renews(version: &str, tool: fn(Api<'_>, &Value)) {
     });
 }
 
-/// The request must succeed, and the daemon must know every field that it has written itself.
+/// Sends a request, and checks that it succeeds and that the daemon reports no unknown field: it
+/// must accept every field that its own `inspect` returns.
 fn call(test: &TestCluster, line: &str, body: &Value) -> Value {
     let (status, answer) = request(test, line, body.to_string());
     assert!(status < 300 && !answer.contains("unknown field"), "{line}: {status} {answer}");

@@ -27,7 +27,8 @@ impl Terminal {
         let shown = Arc::new(Mutex::new(String::new()));
         let mut reader = master.try_clone().unwrap();
         let text = Arc::clone(&shown);
-        // Ends with an error of the read once no side of the terminal is open.
+        // The thread ends when the read fails, which happens once the other side of the terminal is
+        // closed.
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(len @ 1..) = reader.read(&mut bytes) {
@@ -90,7 +91,7 @@ fn root_detach_keys_leave_the_container_running() {
     });
 }
 
-/// Runs the client: exit code and all its output.
+/// Runs the client, and returns its exit code and all its output.
 async fn client(test: &TestCluster, args: &[&str]) -> (Option<i32>, String) {
     let mut command = test.cluster().host("manager1").unwrap().client(args);
     let output = command.stdin(Stdio::null()).output().await.unwrap();
@@ -123,7 +124,7 @@ fn root_exit_codes_tell_who_failed() {
             assert_eq!(got, Some(code), "{args:?}: {output}");
             assert!(output.contains(words), "{args:?}: {output}");
         }
-        // No terminal to make raw: `-t` alone works all the same.
+        // `-t` alone works even though the client has no terminal to put into raw mode.
         let (code, output) = client(test, &["run", "--rm", "-t", "busybox", "echo", "seen"]).await;
         assert_eq!((code, output.trim()), (Some(0), "seen"));
         let (_, left) = client(test, &["ps", "-a", "--format", "{{.Names}}"]).await;

@@ -1,4 +1,5 @@
-//! The daemon in Docker's place: its name, its file, its sockets, its signals, and a boot.
+//! The daemon as a drop-in replacement for dockerd: its name, configuration file, sockets, signals,
+//! and behaviour at boot.
 
 use crate::harness::host_script::{play, play_on};
 use crate::harness::registry::{REGISTRY, Registry, Users};
@@ -55,8 +56,8 @@ fn root_reloaded_mirrors_are_tried_in_order_and_a_subnet_is_insecure() {
     });
 }
 
-/// A copy of a mounted disk stands for the disk after a power loss. It has only what was synced,
-/// and the mount's options keep ext4 from syncing more.
+/// A copy of a mounted disk simulates the disk after a power loss. It contains only synced data,
+/// and the mount options keep ext4 from syncing more.
 #[test]
 fn root_boot_after_a_power_loss_follows_the_restart_policies() {
     play(script!("config.sh", "boot_after_power_loss"));

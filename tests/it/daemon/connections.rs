@@ -19,7 +19,7 @@ fn root_silent_connections_lock_no_one_out() {
         silent[CROWD - 1].write_all(b"GET /_pi").unwrap();
         assert_eq!(request(test, "GET /_ping", "").0, 200);
         assert_eq!(silent[0].read(&mut [0]).unwrap(), 0);
-        // Nor does half a request keep the daemon from stopping.
+        // A half-sent request does not keep the daemon from stopping either.
         test.cluster_mut().host_mut("manager1").unwrap().stop_daemon().await.unwrap();
     });
 }

@@ -1,4 +1,5 @@
-//! Daemons killed in the middle of something: nothing half-made stays, and everything works again.
+//! Daemons that are killed in the middle of an operation leave no partial objects, and work
+//! normally after a restart.
 
 use crate::harness::flow::netd_pid;
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
@@ -43,8 +44,8 @@ fn bytes_below(dir: &Path) -> u64 {
     entries.flatten().map(size).sum()
 }
 
-/// Waits, without a pause that could miss the moment, until this many bytes have come or the client
-/// has ended.
+/// Waits until `dir` contains this many bytes or the client has exited. Polls without sleeping, so
+/// as not to miss the moment.
 async fn has_come(dir: &Path, bytes: u64, client: &mut tokio::process::Child) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while bytes_below(dir) < bytes && client.try_wait().unwrap().is_none() {
@@ -91,13 +92,15 @@ impl Kernel {
         }
     }
 
-    /// The deviations from having everything for `running` and nothing else.
+    /// Describes the mismatch, unless the kernel has the objects of exactly the `running`
+    /// containers.
     fn differs(&self, running: &BTreeSet<String>) -> Option<String> {
         let links = || format!("{} links for {running:#?}", self.links);
         self.differs_apart_from_links(running).or_else(|| (self.links != running.len()).then(links))
     }
 
-    /// For containers in networks across hosts, whose links `netcheck` compares.
+    /// Like `differs`, but ignores links. For containers in overlay networks, whose links
+    /// `netcheck` compares.
     pub(crate) fn differs_apart_from_links(&self, running: &BTreeSet<String>) -> Option<String> {
         let fits = self.netns == *running
             && self.cgroups == *running
@@ -130,8 +133,8 @@ async fn with_status(test: &TestCluster, host: &str, statuses: &[&str]) -> BTree
     rows.filter(|(_, state)| statuses.contains(state)).map(|(id, _)| id.to_owned()).collect()
 }
 
-/// Every container runs or is recorded as not running, and the kernel has what the running ones
-/// need and no more.
+/// Checks that every container either runs or is recorded as not running, and that the kernel has
+/// exactly the objects that the running ones need.
 async fn is_consistent(test: &TestCluster, host: &str) {
     eventually("records and kernel agree", async || {
         let all = with_status(test, host, &["created", "running", "exited"]).await;
@@ -187,8 +190,8 @@ enum Victim {
     Netd,
 }
 
-/// Runs each step on several containers at once, and strikes when the first is through: the others
-/// are in the middle.
+/// Runs each step on several containers at once, and kills `victims` when the first container
+/// finishes the step, while the others are in the middle of it.
 fn kill_at_each_step(victims: &[Victim]) {
     const HOST: &str = "manager1";
     let [daemon, shims, netd] =
@@ -277,7 +280,8 @@ async fn kill_when_there(test: &mut TestCluster, host: &str, args: &[&str], path
     test.cluster_mut().restart_daemon(host).await.unwrap();
 }
 
-/// Whether the daemon has found a place in a cluster again; false: it has none.
+/// Waits until the node's cluster state has settled, and returns whether it is a member of a
+/// cluster.
 async fn has_returned(test: &TestCluster, host: &str) -> bool {
     eventually("the node knows its place", async || {
         let state = test.shoal(host, "info --format {{.Swarm.LocalNodeState}}").await;
@@ -465,7 +469,7 @@ mod long {
                 assert_eq!(stored("tmp"), BTreeSet::new(), "at {percent} %");
                 let shown = test.shoal("manager1", "images --format {{.Repository}}").await;
                 if shown.contains("large") {
-                    // The pull was quicker than the kill.
+                    // The pull finished before the daemon was killed, so remove the image.
                     test.shoal("manager1", &format!("rmi {image}")).await;
                 }
                 assert_eq!(stored("blobs/sha256"), blobs, "at {percent} %");

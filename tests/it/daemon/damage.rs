@@ -1,4 +1,4 @@
-//! Files that are cut off or overwritten, daemons killed at any instant, input that makes no sense.
+//! Truncated or overwritten files, daemons killed at any instant, and malformed input.
 
 use crate::harness::story::play;
 use crate::harness::{TestCluster, eventually, inside, with_cluster, with_hosts};
@@ -16,7 +16,7 @@ pub(crate) fn rewrite(path: &Path, bytes: impl AsRef<[u8]>) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Leaves the first half of a file, and nothing to repair it from.
+/// Truncates a file to its first half, and leaves nothing to repair it from.
 pub(crate) fn cut_for_good(path: &Path) {
     let bytes = std::fs::read(path).unwrap();
     rewrite(path, &bytes[..bytes.len() / 2]);
@@ -42,7 +42,7 @@ async fn logged(test: &TestCluster, host: &str, words: &[&str]) {
     .await;
 }
 
-/// Processes of a host's containers with a command line that begins so.
+/// Counts the processes in a host's containers whose command line starts with `cmdline`.
 fn processes(test: &TestCluster, host: &str, cmdline: &str) -> usize {
     let parent = format!("{}/", test.cluster().host(host).unwrap().cgroup_parent);
     std::fs::read_dir("/proc")
@@ -60,7 +60,7 @@ fn entries(dir: &Path) -> usize {
     std::fs::read_dir(dir).map_or(0, Iterator::count)
 }
 
-/// One raw request; the status code of its answer.
+/// Sends one raw request, and returns the status code of the response.
 fn raw(test: &TestCluster, request: &[u8]) -> String {
     let mut stream =
         UnixStream::connect(test.cluster().host("manager1").unwrap().socket()).unwrap();
@@ -113,7 +113,7 @@ mod ci {
                 if warned.contains("index.json.damaged-") { Ok(()) } else { Err(warned) }
             })
             .await;
-            // The container runs on, and others can be made of the image.
+            // The container keeps running, and new containers can still be created from the image.
             assert_eq!(test.shoal("manager1", "ps -q --no-trunc").await.trim(), id);
             assert_eq!(test.shoal("manager1", "run --rm busybox echo whole").await, "whole\n");
             // Removing the damaged files, as the warning advises, ends the warning.
@@ -204,7 +204,7 @@ mod ci {
                         *byte = noise.to_be_bytes()[0];
                     }
                     if let (0, [first, a, b, c, d, ..]) = (round % 2, &mut datagram[..]) {
-                        // A long header of version 1.
+                        // Make the datagram start like a QUIC version 1 long header.
                         *first |= 0xc0;
                         [*a, *b, *c, *d] = [0, 0, 0, 1];
                     }
@@ -270,7 +270,7 @@ mod ci {
                 let mut header = tar::Header::new_gnu();
                 header.set_size(1);
                 header.set_mode(0o644);
-                // Past the crate's own checks: the name goes into the header as it is.
+                // Write the name directly into the header, to bypass the `tar` crate's path checks.
                 let name = &mut header.as_old_mut().name;
                 name[..path.len()].copy_from_slice(path.as_bytes());
                 header.set_cksum();
@@ -304,7 +304,7 @@ mod ci {
                     assert!(imported.is_err(), "`{name}`: {imported:?}");
                 }
             }
-            // No image, but many files.
+            // An archive that has many files but is not an image.
             let mut tar = tar::Builder::new(Vec::new());
             for number in 0..3_000 {
                 file(&mut tar, &format!("f{number}"));

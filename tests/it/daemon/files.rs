@@ -21,7 +21,7 @@ async fn stop(test: &mut TestCluster, host: &str) {
     host.stop_daemon().await.unwrap();
 }
 
-/// Files below a manager's own directory whose names begin so.
+/// Returns a manager's Raft files whose names start with `prefix`.
 pub(crate) fn raft_files(test: &TestCluster, host: &str, prefix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let dir = data_root(test, host).join("raft");
@@ -67,7 +67,7 @@ mod ci {
         with_cluster(3, 0, async |test| {
             let hurt = test.follower().await;
             let leader = test.leader("manager1").await;
-            // A record of several blocks, the last thing that is written before the end.
+            // Make the last log record before the kill span several disk blocks.
             let label = format!("long={}", "x".repeat(5_000));
             let create = format!("svc create -d --name first --replicas 0 --label {label} busybox");
             test.shoal(&leader, &create).await;
@@ -118,15 +118,15 @@ mod ci {
                 test.wait_running("manager1", "web", 3).await;
                 assert_eq!(containers(test, "worker1").await, before, "{file}");
             }
-            // The bridge is the one that the running containers know.
+            // The bridge is still the one to which the running containers are attached.
             assert_eq!(test.docker("worker1", &network).await, bridge);
             let address = "inspect --format {{.NetworkSettings.Networks.bridge.IPAddress}} own";
             let address = test.shoal("worker1", address).await;
             let ping = format!("run --rm busybox ping -c 1 -W 5 {}", address.trim());
             test.shoal("worker1", &ping).await;
 
-            // Without its certificate the node can't return, says so, and joins as the node that it
-            // was.
+            // With a damaged certificate the node can't reconnect. It reports that, and can join
+            // again under its old node id.
             let list = "node ls --format {{.ID}}|{{.Hostname}}";
             let ids = test.shoal("manager1", list).await;
             stop(test, "worker1").await;

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Longest wait for a manager that tries again with growing pauses.
+/// Longest wait for a manager that retries with growing delays.
 const TRIED_AGAIN_MAX: Duration = Duration::from_secs(60);
 
 /// Where a host's daemon keeps its data, as seen from this machine: the file system is mounted
@@ -38,7 +38,7 @@ pub(crate) async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64
     test.cluster_mut().restart_daemon(name).await.unwrap();
 }
 
-/// Takes all but `leave` bytes of the file system of `dir`.
+/// Fills the file system of `dir` until only `leave` bytes are free.
 pub(crate) fn fill(dir: &Path, leave: u64) -> PathBuf {
     let path = dir.join("ballast");
     let mut file = std::fs::File::create(&path).unwrap();
@@ -68,7 +68,7 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Takes the last byte.
+/// Fills the remaining free space of a host's disk, down to the last byte.
 pub(crate) fn fill_rest(test: &TestCluster, host: &str) {
     let path = inside(test, host, "rest");
     let mut file = std::fs::File::create(path).unwrap();

@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 const HOST: &str = "manager1";
-/// Holds a program until [`open_gate`], which needs no daemon.
+/// Shell code that blocks a program until [`open_gate`] is called, which works without a daemon.
 const GATE: &str = "until [ -e /gate/open ]; do busybox usleep 20000; done";
 
 #[test]
@@ -126,7 +126,8 @@ fn root_streams_process_ends_when_its_last_client_leaves() {
     });
 }
 
-/// Reads a part of `text` from each of three daemons, and a part while none runs.
+/// Checks that the clients receive `text` across two daemon restarts: one part from each of the
+/// three daemons, and one part each time no daemon runs.
 async fn read_across_restarts(test: &mut TestCluster, clients: &mut [Client], text: &str) {
     let part = text.len() / 5;
     for step in 0..5 {

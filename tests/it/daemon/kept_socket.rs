@@ -1,4 +1,5 @@
-//! The API's socket: in a container while daemons come and go, and for users who may not use it.
+//! The API socket: mounted in a container across daemon restarts, and accessed by users without
+//! permission.
 
 use crate::harness::host_script::play;
 use crate::harness::script;

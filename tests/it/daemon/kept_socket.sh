@@ -45,11 +45,11 @@ lost_keeper() {
     up --live-restore; proxy one /run/docker.sock
     kill -9 $(keeper); soon grep 'socket-keeper. exited' daemon.log
     crash; up --live-restore; is OK ping one
-    no_match 'earlier daemon' daemon.log
+    no_match 'previous daemon' daemon.log
 
     kill -STOP "$daemon"; kill -9 $(keeper); crash; soon no_keeper
     up --live-restore
-    grep 'earlier daemon.*one' daemon.log
+    grep 'previous daemon.*container=.*one' daemon.log
 }
 
 # shellcheck disable=SC2016 # Single quotes hold plain backticks, or text that is expanded later.

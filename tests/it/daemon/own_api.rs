@@ -51,11 +51,11 @@ fn root_every_json_answer_fits_the_openapi_document() {
             }
             unchecked.remove(route);
         }
-        // A restore answers with the same type as `survivor`. The backup tests read their
-        // list, and restore them. The platform test combines images. Providers, logins and
-        // links need an issuer or a user at the access port, as the tests in `team` have. The
-        // Docker import tests have a Docker to take images and secrets from. The client reads the
-        // probes of routes in `deploy_outcomes.sh`.
+        // Routes that this test does not call are covered elsewhere. A restore returns the same
+        // type as `survivor`. The backup tests list and restore backups. The platform test combines
+        // images. Providers, logins and links need an issuer or a user at the access port, which
+        // the tests in `team` have. The Docker import tests have a Docker to import images and
+        // secrets from. `deploy_outcomes.sh` reads the probes of routes.
         unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [
             "delete /providers/{name}",
@@ -82,8 +82,8 @@ fn root_every_json_answer_fits_the_openapi_document() {
 const PLANNED: &str =
     r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
 
-/// A call of each route: a name for its path, a query and a body. `image` is the query that names
-/// an image in a registry.
+/// Returns a request for each route: the name to put in its path, a query and a body. `image` is
+/// the query that names an image in a registry.
 fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
     vec![
         ("get /openapi.json", "", "", ""),

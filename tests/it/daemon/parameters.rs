@@ -1,4 +1,4 @@
-//! Parameters and enumerations are read as broadly as Docker reads them.
+//! Parameters and enumerations are parsed as leniently as Docker parses them.
 
 use crate::harness::socket::request;
 use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
@@ -132,8 +132,8 @@ fn root_cluster_parameters_are_read_as_docker_reads_them() {
     });
 }
 
-/// Each request must succeed, and its answer must contain the text, or lack a text that follows
-/// `!`.
+/// Checks pairs of a request and a text. The request must succeed, and its response must contain
+/// the text. A leading `!` negates that: `!secret` means that the response must lack `secret`.
 fn check(test: &TestCluster, body: &str, cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (line, expected) in cases {

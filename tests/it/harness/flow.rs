@@ -1,5 +1,5 @@
-//! The program `flow` on hosts and in containers: servers to talk to, and clients that count what
-//! they see.
+//! Runs the test program `flow` on hosts and in containers, as a server or as a client that
+//! collects traffic statistics.
 
 use crate::harness::{TestCluster, eventually};
 use serde_json::Value;
@@ -21,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(40);
 /// The program, which cargo builds beside the tests.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_flow");
 
-/// Gives every host with a daemon the image.
+/// Imports the `flow` image on every host that has a daemon.
 pub(crate) async fn import(test: &TestCluster) {
     let archive = test.dir().join("flow.tar");
     std::fs::write(&archive, image_root()).unwrap();
@@ -43,7 +43,7 @@ fn image_root() -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
-/// Makes a service of servers and waits until this many run.
+/// Creates a service of `flow` servers, and waits until `count` of them run.
 pub(crate) async fn serve(test: &TestCluster, name: &str, count: usize, words: &[&str]) {
     let port = PORT.to_string();
     let replicas = count.to_string();
@@ -54,7 +54,7 @@ pub(crate) async fn serve(test: &TestCluster, name: &str, count: usize, words: &
     test.wait_running("manager1", name, count).await;
 }
 
-/// A client that runs.
+/// A running `flow` client.
 pub(crate) struct Flow {
     child: Child,
     stdin: Option<ChildStdin>,
@@ -104,7 +104,8 @@ impl Flow {
         self.finish().await
     }
 
-    /// Ends a long TCP connection, of which nothing may be lost or doubled.
+    /// Stops a client with a long-lived TCP connection, and checks that no data was lost or
+    /// duplicated.
     pub(crate) async fn end_whole(self) -> Value {
         let what = self.what.clone();
         let seen = self.end().await;
@@ -115,7 +116,7 @@ impl Flow {
         seen
     }
 
-    /// Ends a flow of datagrams, of which none may be lost or doubled.
+    /// Stops a client that sends datagrams, and checks that none was lost or duplicated.
     pub(crate) async fn end_complete(self) -> Value {
         let what = self.what.clone();
         let seen = self.end().await;
@@ -140,7 +141,7 @@ pub(crate) async fn connections(
     Flow::start(host, container, &words).await.finish().await
 }
 
-/// Waits until a place answers once.
+/// Waits until the server at `to` answers one connection.
 pub(crate) async fn answers(host: &Host, container: Option<&str>, to: Ipv4Addr) {
     eventually(&format!("{to} answers on {}", host.name), async || {
         let seen = connections(host, container, to.into(), 1, 1).await;
@@ -149,7 +150,7 @@ pub(crate) async fn answers(host: &Host, container: Option<&str>, to: Ipv4Addr) 
     .await;
 }
 
-/// The process of a host's `shoal netd`, as this machine numbers it.
+/// Returns the PID of a host's `shoal netd`, in this machine's PID namespace.
 pub(crate) fn netd_pid(host: &Host) -> i32 {
     let run_root = host.dir.join("run");
     let mut found = processes().filter(|pid| is_netd(*pid, &run_root));

@@ -34,7 +34,7 @@ macro_rules! script {
 }
 pub(crate) use script;
 
-/// Longest time for anything in a test to come about.
+/// The default timeout for a condition that a test waits for.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// The pause between two checks of a condition is this fraction of the time waited so far. Most
 /// checks start a client, so a long wait with short pauses would take CPU time from the daemons
@@ -59,7 +59,8 @@ pub(crate) fn shoal_program() -> PathBuf {
     program
 }
 
-/// The client alone, as a Mac has it: beside the `shoal` program.
+/// Returns the path of the client-only build, which is the one for macOS. It is next to the `shoal`
+/// program.
 pub(crate) fn portable_program() -> PathBuf {
     shoal_program().with_file_name("shoal-portable")
 }
@@ -104,8 +105,8 @@ where
     });
 }
 
-/// The daemon's flag for tests of spare copies of images. By default a node takes none on a disk
-/// that is three quarters full, and the hosts share this machine's disk.
+/// Daemon flags for tests of spare image copies. By default a node accepts no spare copy on a disk
+/// that is three quarters full, and the test hosts share this machine's disk.
 pub(crate) const SPARES_ON_ANY_DISK: &[&str] = &["--image-disk-marks", "100,100"];
 
 /// Runs `body` with hosts that have daemons with these arguments and the image `busybox`, but no
@@ -409,7 +410,8 @@ impl TestCluster {
             }
         }
         let runtime = self.runtime.clone();
-        // Not on a thread of the runtime: this also runs while a panic unwinds.
+        // Remove the cluster on a new thread and not on one of the runtime's, because this code
+        // also runs while a panic unwinds.
         let removed = std::thread::spawn(move || {
             let local = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             drop(runtime);
@@ -429,7 +431,7 @@ impl Drop for TestCluster {
     }
 }
 
-/// Looks at `condition` until it holds; its error says what was seen instead.
+/// Polls `condition` until it succeeds. Its error describes what was observed instead.
 pub(crate) async fn eventually<T>(
     what: &str,
     condition: impl AsyncFnMut() -> Result<T, String>,
@@ -437,7 +439,7 @@ pub(crate) async fn eventually<T>(
     within(SOON, what, condition).await
 }
 
-/// Like [`eventually`], with its own limit.
+/// Like [`eventually`], with a custom timeout.
 pub(crate) async fn within<T>(
     limit: Duration,
     what: &str,
@@ -468,12 +470,13 @@ pub(crate) fn inside<T: Send + 'static>(
     thread.join().unwrap()
 }
 
-/// As a package manager does: the file is replaced under the running daemon, which is then
-/// restarted.
+/// Replaces the binary under the running daemon and then restarts the daemon, as a package manager
+/// does.
 pub(crate) async fn replace_binary(test: &mut TestCluster, name: &str, binary: &Path) {
     let host = test.cluster_mut().host_mut(name).unwrap();
     let staged = host.dir.join("shoal.new");
-    // In another process: a child forked here meanwhile would hold the file open for writing.
+    // Copy in another process, because a child forked from this one during the copy would keep the
+    // file open for writing.
     let copied = tokio::process::Command::new("cp").arg(binary).arg(&staged).status().await;
     assert!(copied.unwrap().success());
     host.exe = host.dir.join("shoal");

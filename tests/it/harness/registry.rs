@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-/// The registry's place on the switch.
+/// The name of the host that runs the registry.
 pub(crate) const REGISTRY_HOST: &str = "registry";
 const REGISTRY_NUMBER: u8 = 100;
 /// The registry's address, as it appears in the names of images.
@@ -101,8 +101,8 @@ impl Registry {
         blobs.join(&hex[..2]).join(hex).join("data")
     }
 
-    /// Pushes an image with these layers (tar archives) over a busybox; answers the digests of its
-    /// blobs, the manifest's first.
+    /// Pushes an image with these layers (tar archives) on top of busybox. Returns the digests of
+    /// its blobs, with the manifest's first.
     pub(crate) fn push(&self, path: &str, tag: &str, layers: &[Vec<u8>]) -> Vec<String> {
         let base = busybox_root();
         let all: Vec<&[u8]> =
@@ -150,7 +150,8 @@ impl Registry {
         json!({"mediaType": media_type, "digest": digest, "size": bytes.len()})
     }
 
-    /// One request from the registry's own host: status, and where to go on.
+    /// Sends one request from the registry's own host. Returns the status and the path of the
+    /// `Location` header.
     fn request(
         &self,
         method: &str,
@@ -190,7 +191,7 @@ impl Registry {
         }
         answer.read_to_end(&mut Vec::new())?;
         let status = status.ok_or(std::io::ErrorKind::InvalidData)?;
-        // Absolute or relative: the path is what counts.
+        // `Location` may be absolute or relative. Only its path is needed.
         let path = match location.split_once("://") {
             Some((_, rest)) => rest.find('/').map_or("", |at| &rest[at..]).to_owned(),
             None => location,

@@ -24,7 +24,7 @@ pub(crate) fn request(test: &TestCluster, line: &str, body: impl AsRef<[u8]>) ->
     request_at(&test.cluster().host("manager1").unwrap().socket(), line, body)
 }
 
-/// Like [`request`], on any socket. A watch is read up to its first position.
+/// Like [`request`], on any socket. A watch stream is read up to its first `synced` line.
 pub(crate) fn request_at(socket: &Path, line: &str, body: impl AsRef<[u8]>) -> (u16, String) {
     request_with(socket, line, "", body)
 }

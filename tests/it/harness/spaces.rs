@@ -30,7 +30,7 @@ impl Space {
         Self(File::open(pin).unwrap())
     }
 
-    /// Works within the namespace, on a thread that ends afterwards.
+    /// Runs `work` inside the namespace, on a temporary thread.
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|threads| {
             let thread = threads.spawn(|| {
@@ -41,7 +41,7 @@ impl Space {
         })
     }
 
-    /// Which of these places take a TCP connection.
+    /// Returns those of `places` that accept a TCP connection.
     pub(crate) fn reached(&self, places: &[SocketAddr]) -> Vec<SocketAddr> {
         let tried = std::thread::scope(|threads| {
             let threads: Vec<_> = places
@@ -55,7 +55,8 @@ impl Space {
         tried.filter_map(|(place, reached)| reached.then_some(*place)).collect()
     }
 
-    /// The server that answers there, and the client address that it sees.
+    /// Sends a request to `place`. Returns which server answered, and the client address that it
+    /// saw.
     pub(crate) fn ask(&self, place: SocketAddr) -> Result<Answer, String> {
         self.run(|| asked(place))
     }
@@ -71,8 +72,8 @@ impl Space {
         });
     }
 
-    /// Takes connections at a port of all its addresses as long as it is kept. The kernel does it
-    /// alone.
+    /// Listens on `port` at all of the namespace's addresses until the result is dropped. The
+    /// kernel completes connections without any call to `accept`.
     pub(crate) fn listen(&self, port: u16) -> TcpListener {
         self.run(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).unwrap())
     }
@@ -94,7 +95,7 @@ fn asked(place: SocketAddr) -> Result<Answer, String> {
         .or_else(|_| parsed(text.rsplit("\r\n\r\n").next().unwrap_or_default()))
 }
 
-/// An address in a network, in both families.
+/// A pair of an IPv4 and an IPv6 address in one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Both {
     pub(crate) v4: Ipv4Addr,
@@ -147,7 +148,7 @@ pub(crate) async fn vips(test: &TestCluster, service: &str) -> Both {
     Both::found_in(&text.await.unwrap())
 }
 
-/// Gives every host an IPv6 address on its cable, with the number of its IPv4 address.
+/// Adds an IPv6 address to every host's `eth0`, with the same host number as its IPv4 address.
 pub(crate) async fn add_ipv6(test: &TestCluster) {
     for host in &test.cluster().state.hosts {
         let address = format!("{}/64", wire(test, &host.name).v6);
@@ -156,7 +157,8 @@ pub(crate) async fn add_ipv6(test: &TestCluster) {
     }
 }
 
-/// The default routes in the main table of a container. Its own busybox shows the other tables too.
+/// Returns the default routes in a container's main routing table. Uses the host's `ip`, because
+/// the container's busybox lists the other tables too.
 pub(crate) async fn default_routes(
     test: &TestCluster,
     host: &str,
@@ -169,7 +171,7 @@ pub(crate) async fn default_routes(
     host.run(words).await.unwrap()
 }
 
-/// A host's addresses on its cable.
+/// Returns the addresses of a host's `eth0`.
 pub(crate) fn wire(test: &TestCluster, host: &str) -> Both {
     let v4 = test.cluster().host(host).unwrap().address;
     let number = u16::from(v4.octets()[3]);

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 const SMALL_DISK_BYTES: u64 = 64 << 20;
-/// A cheap server.
+/// The resource limits of a small, cheap server.
 const SMALL_HOST: HostSize =
     HostSize { memory_bytes: Some(700 << 20), pids: Some(1_000), disk_bytes: None };
 const SMALL_HOST_DISK: HostSize =
@@ -18,15 +18,15 @@ const SMALL_HOST_DISK: HostSize =
 /// The personality that `linux32` sets.
 const PER_LINUX32: i32 = 0x0008;
 
-/// Runs the script that the first word names, such as `volumes/moves`, with the other words as
-/// arguments. Each line of its output asks for an [`act`], and is answered with the id of that
-/// host's first process when that is done.
+/// Runs the script that the first word of `line` names, such as `volumes/moves`, with the other
+/// words as arguments. Each line of the script's output requests an [`act`] on a host. When that is
+/// done, the script receives the PID of that host's first process.
 pub(crate) async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     test.allow_slow_restarts().await;
     play(test, line, variables).await;
 }
 
-/// As [`tell`], with the cluster's time limits as they are.
+/// Like [`tell`], but leaves the cluster's timeouts unchanged.
 pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/{name}.sh"));
@@ -84,8 +84,8 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
         "upgrade" => replace_binary(test, host, &shoal_program()).await,
-        // The daemon inherits the personality of this thread, and is a node of 32 bits until its
-        // next start.
+        // The daemon inherits this thread's personality, so the node appears to be 32-bit until the
+        // daemon's next start.
         "narrow" => {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             let usual = personality::set(Persona::from_bits_retain(PER_LINUX32)).unwrap();

@@ -1,4 +1,4 @@
-//! Images made of containers, carried in archives, and removed.
+//! Images that are committed from containers, saved to and loaded from archives, and removed.
 
 use crate::harness::on_host::{on_host, play, play_with_restart};
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};

@@ -63,7 +63,7 @@ builds() {
     printf 'FROM scratch\nCOPY busybox /\nARG TARGETARCH\nCOPY only-$TARGETARCH /\n' >app/Dockerfile.wide
     touch "app/only-$wide"
     sed 's/build: \./build: {dockerfile: Dockerfile.wide}/' app/compose.yaml >app/wide.yaml
-    refused "This was the build for linux/$narrow on node worker2" shoal deploy -c app/wide.yaml
+    refused "The error occurred in the build for linux/$narrow on node worker2" shoal deploy -c app/wide.yaml
     is "$first" image_of shop_web
 
     # A build for one foreign platform takes its secrets and named contexts along, and its result comes back.
@@ -72,7 +72,7 @@ builds() {
     serve narrow --replicas 2 narrow
     runs narrow worker2 "$for_narrow hello $for_narrow hello"
     printf 'FROM scratch\nRUN ["/absent"]\n' >Dockerfile.failing
-    refused "no node is linux/s390x" shoal build --platform linux/s390x -f Dockerfile.failing app
+    refused "no node has the platform linux/s390x" shoal build --platform linux/s390x -f Dockerfile.failing app
     refused "with --output can't be split across nodes" shoal build --platform "linux/$narrow" -o out -f Dockerfile.failing app
 }
 

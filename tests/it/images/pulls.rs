@@ -5,7 +5,7 @@ use crate::harness::{TestCluster, eventually, with_hosts};
 
 const TASK: &str = "--stop-signal SIGKILL";
 
-/// Founds a cluster of hosts whose daemons may talk to the registry without TLS.
+/// Creates a cluster whose daemons may use the registry without TLS.
 fn with_registry<F>(users: Users, body: F)
 where
     F: AsyncFnOnce(&mut TestCluster, Registry),
@@ -56,7 +56,8 @@ fn root_plain_registry_that_was_not_declared_names_the_flag() {
     });
 }
 
-/// Runs the client on `manager1` with a user's settings of its own: success, and all its output.
+/// Runs the client on `manager1` with a separate user configuration. Returns whether it succeeded,
+/// and all its output.
 async fn as_user(test: &TestCluster, args: &[&str], input: &str) -> (bool, String) {
     use tokio::io::AsyncWriteExt;
     let mut command = test.cluster().host("manager1").unwrap().client(args);
@@ -68,7 +69,7 @@ async fn as_user(test: &TestCluster, args: &[&str], input: &str) -> (bool, Strin
         .spawn()
         .unwrap();
     let mut stdin = client.stdin.take().unwrap();
-    // A client that reads nothing has ended already.
+    // Ignore write errors, because a client that reads no input may have exited already.
     drop(stdin.write_all(input.as_bytes()).await);
     drop(stdin);
     let output = client.wait_with_output().await.unwrap();
@@ -231,7 +232,8 @@ mod ci {
             let listed = "svc ls --filter name=web --format {{.Image}}";
             assert_eq!(test.shoal("manager1", listed).await.trim(), name);
 
-            // The tag moves: tasks that come later run what the first one runs.
+            // Move the tag to another image. Tasks that start later must still run the same image
+            // as the first task.
             let (layer, _) = crate::harness::registry::noise_layer("noise", 1 << 10);
             let second = registry.push("team/web", "1", &[layer])[0].clone();
             assert_ne!(first, second);

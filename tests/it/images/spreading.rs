@@ -1,4 +1,4 @@
-//! Images that go from node to node.
+//! Distribution of images from node to node.
 
 use crate::daemon::full_disk::{inside, on_small_disk};
 use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
@@ -28,7 +28,8 @@ fn with_nodes(managers: u8, workers: u8, flags: &[&str], body: impl AsyncFnOnce(
     });
 }
 
-/// Builds an image on busybox whose file `/version` has this text, with some noise above it.
+/// Builds a busybox-based image whose file `/version` contains `version`, padded with `noise_bytes`
+/// of random data.
 async fn build(test: &TestCluster, host: &str, name: &str, version: &str, noise_bytes: usize) {
     let dir = test.dir().join(format!("context-{version}"));
     std::fs::create_dir_all(&dir).unwrap();
@@ -112,7 +113,7 @@ fn root_image_built_on_a_worker_runs_everywhere_without_a_registry_or_a_warning(
         let ended = client.output().await.unwrap();
         assert!(ended.status.success() && ended.stderr.is_empty(), "{ended:?}");
         runs(test, "worker2", "web", "two").await;
-        // The first image has lost its name where it was built.
+        // The rollback needs the first image, which has lost its name on the node that built it.
         test.shoal("manager1", "svc rollback -d web").await;
         runs(test, "worker1", "web", "one").await;
 
@@ -129,7 +130,7 @@ fn root_service_has_converged_only_when_its_image_is_on_two_nodes() {
         build(test, "worker1", "web", "one", 12 * MIB).await;
         test.shoal("manager1", "svc create --name web --constraint node.role==worker web").await;
         assert_eq!(test.shoal("manager1", "images -q web").await.lines().count(), 1);
-        // The image is free as soon as its service is gone.
+        // The image can be pruned as soon as its service is removed.
         test.shoal("manager1", "svc rm web").await;
         test.shoal("manager1", "image prune -af").await;
         assert_eq!(test.shoal("manager1", "images -q web").await, "");
@@ -165,8 +166,8 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
             test.shoal("manager1", &format!("svc inspect -f {format} {service}")).await
         };
         assert_eq!(pinned("up").await.trim(), format!("{name}@{digest}"));
-        // Whether or not some node can supply the registry's image, the worker's must not get the
-        // name.
+        // The push may fail if no node can supply the registry's image. Either way, the name must
+        // not end up on the worker's own image.
         drop(
             test.cluster()
                 .host("manager1")
@@ -182,7 +183,8 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
     });
 }
 
-/// `web` runs on worker1, with the manager's image.
+/// Checks that a newer image on a worker is reported. Expects `web` to run on `worker1` with the
+/// manager's image.
 async fn newer_image_is_not_hidden(test: &TestCluster) {
     // An extra name does not make the manager's image newer.
     build(test, "worker2", "web", "four", 1).await;
@@ -241,8 +243,8 @@ fn root_registry_is_read_once_and_a_task_that_moves_does_without_it() {
     });
 }
 
-/// Starts a service on both workers from a slow registry, and returns the one that fetches and the
-/// other.
+/// Starts a service on both workers from a slow registry. Returns the worker that pulls from the
+/// registry, and the other worker.
 async fn fetch_slowly(test: &TestCluster, registry: &Registry) -> (&'static str, &'static str) {
     registry.push("slow", "1", &[noise_layer("noise", 8 * MIB).0]);
     let limit = "tc qdisc add dev eth0 root tbf rate 32mbit burst 128k latency 20ms";
@@ -406,8 +408,8 @@ mod ci {
     fn root_node_that_serves_wrong_data_is_dropped_and_the_registry_steps_in() {
         with_nodes(1, 2, SLOW, async |test| {
             let registry = Registry::start(test, Users::Open).await;
-            // The first liar announces the hashes of its wrong pieces. The second sends other
-            // pieces than it has announced.
+            // Two malicious peers: the first announces hashes that match its corrupt pieces, and
+            // the second sends pieces that don't match its announced hashes.
             for (name, liar, victim) in
                 [("early", "worker1", "worker2"), ("late", "worker2", "worker1")]
             {
@@ -425,7 +427,7 @@ mod ci {
                     damage(test, liar);
                 }
                 test.wait_running("manager1", name, 1).await;
-                assert!(log(test, victim).contains("a node is dropped as a source"));
+                assert!(log(test, victim).contains("no longer fetching an image from"));
                 let id = test.shoal(victim, &format!("ps -q --filter name={name}.")).await;
                 let found =
                     test.shoal(victim, &format!("exec {id} busybox sha256sum /noise")).await;
@@ -452,8 +454,8 @@ mod ci {
         with_nodes(1, 2, &[], async |test| {
             let registry = Registry::start(test, Users::Open).await;
             let (fetcher, other) = fetch_slowly(test, &registry).await;
-            // The fetcher is cut off from the registry only, and goes on talking to the leader and
-            // to the other node.
+            // Cut the pulling node off from the registry only. It can still reach the leader and
+            // the other node.
             let rule = "add table ip stall; add chain ip stall in { type filter hook input priority 0; }; \
                         add rule ip stall in tcp sport 5000 drop";
             test.cluster().host(fetcher).unwrap().run(["nft", rule]).await.unwrap();

@@ -100,10 +100,10 @@ elsewhere() {
   other=$(docker node inspect -f '{{.Status.Addr}}' manager1)
   point moved.example.com "$other"
   route moved.example.com
-  soon has "points to $other, where port 80 does not answer" shoal svc explain shop
+  soon has "points to $other, where port 80 does not respond" shoal svc explain shop
   nsenter --net="$NETNS/manager1" python3 -m http.server 80 >/dev/null 2>&1 8>&- 9<&- &
   started+=($!)
-  soon has "points to $other, where another server answers; point it to the ingress nodes (worker1 at $ingress)" shoal svc explain shop
+  soon has "points to $other, where another server responds; point it to the ingress nodes (worker1 at $ingress)" shoal svc explain shop
   is 0 count chalZ
   point moved.example.com "$ingress"
   soon get moved.example.com
@@ -121,7 +121,7 @@ elsewhere() {
 
 wildcards() {
   route '*.hook.example.com'
-  soon has 'a wildcard needs access to DNS' shoal svc explain shop
+  soon has 'a wildcard certificate needs access to DNS' shoal svc explain shop
   printf 'Bearer open' | shoal secret create hook -
   shoal cert config --dns-hook "https://$ingress:14443/hook" --dns-hook-secret hook --dns-wait 0s
   soon get a.hook.example.com
@@ -281,7 +281,7 @@ providers() {
 }
 
 tokens() {
-  refused 'and not the token' shoal cert config --dns-cloudflare "$(cat api.token)"
+  refused 'not the token itself' shoal cert config --dns-cloudflare "$(cat api.token)"
   refused 'is needed for' shoal secret rm token
   echo 307 >api.trouble
   route moved.example.org

@@ -28,7 +28,7 @@ own one 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 own two 30 -newkey rsa:2048
 offer() { shoal "$1" create --label shoal.certificate=true tls "$2"; }
 cat one.crt two.key >mixed.pem
-refused 'does not belong' offer secret mixed.pem
+refused 'does not match its first certificate' offer secret mixed.pem
 refused 'no private key' offer secret one.crt
 refused 'in a secret' offer config one.pem
 offer secret one.pem
@@ -44,7 +44,7 @@ soon get root.pem www.shop.test
 
 refused 'not an https URL' shoal cert config --directory http://10.99.0.1/dir
 refused 'does not exist' shoal cert config --binding id:missing
-refused 'give one provider' shoal cert config --dns-server 10.99.0.1:53
+refused 'specify exactly one provider' shoal cert config --dns-server 10.99.0.1:53
 printf c2VjcmV0 | shoal secret create binding -
 shoal cert config --dns-server 10.99.0.1 --dns-key key:binding
 has '"10.99.0.1:53"' shoal cert config

@@ -54,7 +54,7 @@ refusals() {
   # shellcheck disable=SC2016 # The backticks are part of the message.
   refused 'is an address of node `manager2`' shoal ingress floating add "$(node_address manager2)"
   refused "can't connect" shoal ingress floating add 127.0.0.9
-  refused 'whole network' shoal ingress floating add 10.99.0.255
+  refused 'reserved address of the network' shoal ingress floating add 10.99.0.255
   refused 'does not exist' shoal ingress floating rm $address
   outside ip address add $address/32 dev eth0
   refused 'another machine' shoal ingress floating add $address
@@ -182,7 +182,7 @@ hetzner() {
   shoal ingress floating rm $address
   shoal node update --label-add shoal.ingress=true worker1
   shoal ingress floating add $address --hetzner token --hetzner-api "http://$(node_address worker1):8099/v1"
-  soon has 'no server at Hetzner' floating $address Note
+  soon has 'no Hetzner server' floating $address Note
   lacks worker1 floating $address Standby
   first=$(holder)
   soon has_standby

@@ -50,7 +50,7 @@ balancer() {
   has 'waiting for the load balancer' shoal ingress leave manager2
   is '200 503 200' checks
   shoal ingress update --leave-timeout 0s
-  refused 'gave up waiting' shoal ingress leave manager3 --for 3s
+  refused 'timed out waiting' shoal ingress leave manager3 --for 3s
   soon is '200 503 503' checks
   soon is '200 200 200' visits
   soon is '200 503 200' checks
@@ -132,8 +132,8 @@ faults() {
   name_server example.org
   shoal cert config --dns-server "${address[worker1]}:5353" --dns-key shoal:tsig
   shoal ingress dns enable
-  has "${address[manager2]} is no longer confirmed" shoal ingress address manager2 "${address[manager2]}2"
-  soon has "no proxy answers at the confirmed address \`${address[manager2]}2\`" status
+  has "${address[manager2]} is no longer a confirmed public address" shoal ingress address manager2 "${address[manager2]}2"
+  soon has "no proxy responds at the confirmed address \`${address[manager2]}2\`" status
 }
 
 for part; do $part; done

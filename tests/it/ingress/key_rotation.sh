@@ -55,7 +55,7 @@ shoal cert renew shop.example.com
 soon is false cert shop.example.com "{{eq .Issued.Serial \"$serial\"}}"
 serials+=" $(cert shop.example.com '{{.Issued.Serial}}')"
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-has 'the key in the secret `bought` is not replaced' shoal cert rotate account sites
+has 'the key in the secret `bought` was not replaced' shoal cert rotate account sites
 for serial in ${serials:?}; do has Revoked standing "$serial"; done
 has Valid standing "$(cert shop.example.com '{{.Issued.Serial}}')"
 has_new_key public.pem shop.example.com "$public_key"

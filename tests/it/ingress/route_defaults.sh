@@ -65,7 +65,7 @@ END
   shoal stack deploy --resolve-image never -c keys.yaml keys
   lacks 'not intended' shoal stack deploy --resolve-image never -c keys.yaml keys
   docker stack deploy --resolve-image never -c keys.yaml keys >said 2>&1
-  grep 'loses the route .keys.test' said
+  grep 'loses its last route .keys.test' said
   grep 'no longer gets .PASSWORD. from a secret' said
 
   shoal swarm update --traefik-labels --yes
@@ -77,9 +77,9 @@ END
 
 ports() {
   # A first version has nothing to roll back to. Its task serves once the route is corrected.
-  refused 'does not serve after 3s: port 81 takes no connection' site web --route shop.test:81,tls=off --update-deadline 3s
+  refused 'is not serving after 3s: port 81 does not accept connections' site web --route shop.test:81,tls=off --update-deadline 3s
   first=$(tasks web)
-  soon eval '{ shoal status || true; } | grep "port 81 takes no connection"'
+  soon eval '{ shoal status || true; } | grep "port 81 does not accept connections"'
   shoal svc update -d --route-add shop.test:80,tls=off web
   soon is 1 post shop.test/cgi-bin/v
   is "$first" tasks web
@@ -97,7 +97,7 @@ ports() {
   soon grep -q 3 load
   # The old task keeps its port while a new one tries another, whether that is a mistake or not.
   third=$(tasks web)
-  refused 'port 81 takes no connection' shoal svc update --route-add shop.test:81,tls=off --update-deadline 6s web
+  refused 'port 81 does not accept connections' shoal svc update --route-add shop.test:81,tls=off --update-deadline 6s web
   is "$third" tasks web
   shoal svc update -q --route-add shop.test:8080,tls=off --env-add AT=8080 --env-add V=4 web
   soon grep -q 4 load

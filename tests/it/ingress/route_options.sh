@@ -68,8 +68,8 @@ soon has 'http/2 200' get more.test/long.txt
 has 'http/2 429' get slow.test/long.txt
 
 refused 'only the proxy sets this header' change a.test:80,request-header=Content-Length:0
-refused 'which browsers refuse' change 'a.test:80,cors=*,cors-credentials'
-refused 'as browsers send it' change a.test:80,cors=https://app.test/
+refused 'browsers reject that combination' change 'a.test:80,cors=*,cors-credentials'
+refused 'or an origin such as' change a.test:80,cors=https://app.test/
 refused '`rate-burst` needs a limit' change a.test:80,rate-burst=5
 refused 'route `a.test`: `error-status` needs `error-page`' change a.test:80,error-status=404
 refused 'route `a.test`: `5xx`: expected a status' change a.test:80,error-page=shop_oops,error-status=5xx

@@ -65,7 +65,7 @@ change --route-add blog.test:80,basic-auth=staff,forward-auth=login:80 blog
 refused 'in use by route `blog.test` of service `blog`' shoal secret rm staff
 has 'names service `login`, which does not exist' shoal svc explain blog
 idle login
-has 'service `login` is in no overlay network' shoal svc explain blog
+has 'service `login` is not attached to an overlay network' shoal svc explain blog
 change --route-rm blog.test blog
 has 'basic-auth=staff' shoal svc rollback --plan blog
 change --route-add blog.test:80 login
@@ -113,7 +113,7 @@ is '' names -f service=legacy
 
 # A setting of the cluster stays until it is named again.
 settings() { curl -fsS --unix-socket "${DOCKER_HOST#unix://}" 'http://localhost/swarm?shoalFields=true'; }
-refused 'name them with `--trusted-proxy`' shoal swarm update --proxy-protocol
+refused 'add them with `--trusted-proxy`' shoal swarm update --proxy-protocol
 shoal swarm update --trusted-proxy 192.0.2.1 --trusted-proxy 10.0.0.0/8 --proxy-protocol --access-log
 docker swarm update --task-history-limit 4
 has '"TrustedProxies":["192.0.2.1/32","10.0.0.0/8"],"ProxyProtocol":true,"AccessLog":true' settings

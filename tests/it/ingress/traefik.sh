@@ -72,7 +72,7 @@ soon has 'define middleware `login` differently' conditions
 shoal svc rm other
 soon is 200 status shop.test/staff -u ann:secret
 plan=--plan has '+ Route new.test: open: to new:80, no guard' service new enable=true 'r.new.rule=Host(`new.test`)'
-refused 'has a router `shop`' service copy enable=true 'r.shop.rule=Host(`copy.test`)'
+refused 'has a router named `shop`' service copy enable=true 'r.shop.rule=Host(`copy.test`)'
 refused 'belongs to service `shop`' service copy enable=true 'r.copy.rule=Host(`shop.test`)'
 
 # The cluster says what Traefik's settings were. Docker's client keeps that.

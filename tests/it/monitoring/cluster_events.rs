@@ -38,7 +38,7 @@ remove
 mod ci {
     use super::*;
 
-    /// The client watches each result for five seconds, so the cases run side by side.
+    /// The cases run in parallel, because Docker's client watches each result for five seconds.
     #[test]
     fn root_docker_client_follows_changes_to_their_end() {
         with_cluster(1, 2, async |test| {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 
-/// These checks are about the machine that runs the tests, which need not be in good order.
+/// The checks that depend on the machine that runs the tests, and may therefore report problems.
 const SHARED_WITH_THE_MACHINE: [&str; 3] = ["clock", "cgroups", "security"];
 
 #[derive(Debug, Deserialize)]
@@ -84,8 +84,8 @@ async fn finds(test: &TestCluster, host: &str, flags: &[&str], expected: &[&str]
     .await;
 }
 
-/// Without a daemon to ask, `doctor` looks at the default data root and configuration. The
-/// machine's own may be on overlayfs, or belong to a real daemon.
+/// Hides this machine's default data root and configuration, which `doctor` inspects when no daemon
+/// answers. They may be on overlayfs, or belong to a real daemon.
 async fn hide_the_machines_daemon(test: &TestCluster, host: &str) {
     let script = "for dir in /var/lib /etc/shoal /etc/docker; do \
         [ ! -d $dir ] || mount -t tmpfs -o size=20g empty $dir; done";
@@ -123,7 +123,7 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
 #[test]
 fn root_the_kernel_gives_no_port_of_the_mesh_to_a_socket_that_asks_for_any_port() {
     with_hosts(1, 0, &["--wireguard-port", "51820"], async |test| {
-        // The machine's owner has reserved a port too.
+        // Simulate an administrator who has already reserved another port.
         let settings = "cd /proc/sys/net/ipv4; echo 51819 51823 >ip_local_port_range; \
             echo 51822 >ip_local_reserved_ports";
         let host = test.cluster_mut().host_mut("manager1").unwrap();
@@ -148,7 +148,8 @@ fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
             .await;
         finds(test, "manager1", &[], &[]).await;
         finds(test, "worker1", &[], &[]).await;
-        reports(test, "worker1", &["is-manager=false", "\nweb.", "Missing: only a manager"]).await;
+        let missing = "Missing: this information is only available on a manager";
+        reports(test, "worker1", &["is-manager=false", "\nweb.", missing]).await;
         let found = doctor(test, "manager1", &[]).await;
         for check in ["quorum", "nodes", "versions", "certificates", "paths"] {
             assert!(found.iter().any(|it| it.check == check && it.status == "ok"), "{found:#?}");

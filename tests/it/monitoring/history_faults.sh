@@ -32,7 +32,7 @@ host kill worker1
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has 'the events of node `worker1` are missing' events
 soon is 'assigned running stopping' events --node worker1 --service pinned -f type=task
-has 'Node worker1 stopped answering' shoal events --since 24h --until 0s --node worker1 -f type=node
+has 'Node worker1 stopped responding' shoal events --since 24h --until 0s --node worker1 -f type=node
 has begin events --node worker1 -f type=condition
 refused 'error from node worker1' shoal svc logs web
 refused 'no such task or service: nothing' shoal svc logs nothing

@@ -89,7 +89,7 @@ host kill worker1
 soon is_down worker1
 has 'Request id' visit /late
 soon has 'on a node that went down' shoal requests --path /late
-has 'requests that `worker1` has had are missing' shoal requests
+has 'requests handled by node `worker1` are missing' shoal requests
 has 'killed for lack of memory' shoal requests --id "$kill"
 
 # A new service with the old name inherits no record.

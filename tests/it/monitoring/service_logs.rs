@@ -103,7 +103,8 @@ mod ci {
                 reader.wait_lines("hello from", 6).await;
             }
 
-            // A container that its node replaces automatically is one more of the same task.
+            // When a node automatically replaces a killed container, the log includes the new
+            // container as part of the same task.
             let own = "ps -q --filter label=com.docker.swarm.service.name=talk";
             let container = test.shoal("worker1", own).await;
             let container = container.lines().next().unwrap().to_owned();
@@ -112,7 +113,8 @@ mod ci {
                 reader.wait_lines("hello from", 7).await;
             }
 
-            // A daemon that was away is asked again, and sends no line twice.
+            // After a worker's daemon restarts, its logs are requested again, and no line is
+            // duplicated.
             let worker = test.cluster_mut().host_mut("worker2").unwrap();
             worker.kill_daemon().await.unwrap();
             test.cluster_mut().restart_daemon("worker2").await.unwrap();

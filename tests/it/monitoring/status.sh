@@ -18,7 +18,7 @@ everyday() {
     create idle --replicas 0 busybox sleep 600
     soon has '2 of 2 complete, with 2 of 2 replicas' shoal status
     has 'Nothing is wrong' shoal status
-    on worker1 has 'runs no manager' shoal status
+    on worker1 has 'which is not a manager' shoal status
 
     create crasher --restart-delay 10ms busybox sh -c 'exit 7'
     update --entrypoint /hunter2 web
@@ -71,7 +71,7 @@ outages() {
     use "$(printf 'manager%s\n' 1 2 3 | grep -v "$first" | head -1)"
     soon is "2 replicas_missing:big quorum_fragile:cluster node_down:$first" verdict
     soon refused 'Problems:  1 critical, 1 warning' shoal status
-    soon refused ' - warning: there is no answer from' shoal status
+    soon refused ' - warning: there is no response from' shoal status
     is "${began:?}" since replicas_missing
     docker service rm big
 

@@ -54,7 +54,7 @@ is '<h1>Back soon</h1> 503' get manager1 /admin -u ann:secret
 echo 'Back at noon' | shoal config update shop_closed -
 soon is 'Back at noon 503' get manager1 /
 head -c 70000 /dev/zero >large
-refused 'a page at most 65536' shoal config update shop_closed large
+refused 'the limit for a page is 65536' shoal config update shop_closed large
 refused 'in use by route `shop.test`' shoal config rm shop_closed
 refused 'config `missing` does not exist' shoal svc update -d --route-add a.test:80,stopped-page=missing shop_web
 
@@ -64,6 +64,6 @@ before=$(one_line "$(rows)")
 old=$(leader)
 for node in manager1 manager2 manager3; do [ $node = "$old" ] || use $node; done
 host kill "$old"
-soon has "requests that \`$old\` has had are missing" shoal route traffic
+soon has "requests handled by node \`$old\` are missing" shoal route traffic
 host reboot "$old"
 soon has "${before:0:7}" eval 'one_line "$(rows)"'

@@ -1,4 +1,4 @@
-//! Crashes and slow starts are shown where people look.
+//! Crashes and slow starts are reported in the places that users normally check.
 
 use crate::harness::{script, with_cluster};
 

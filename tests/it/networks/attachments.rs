@@ -21,7 +21,7 @@ async fn interfaces(test: &TestCluster, node: &str, container: &str) -> BTreeSet
         .collect()
 }
 
-/// Until a name has exactly these addresses in a container.
+/// Waits until a name resolves to exactly these addresses in a container.
 async fn named(test: &TestCluster, node: &str, container: &str, name: &str, known: &[Ipv4Addr]) {
     let expected: BTreeSet<Ipv4Addr> = known.iter().copied().collect();
     eventually(&format!("{name} is {expected:?}"), async || {
@@ -32,7 +32,7 @@ async fn named(test: &TestCluster, node: &str, container: &str, name: &str, know
     .await;
 }
 
-/// The devices that default routes of IPv4 leave by.
+/// Returns the output devices of a container's IPv4 default routes.
 async fn ways_out(test: &TestCluster, node: &str, container: &str) -> Vec<String> {
     let shown = default_routes(test, node, container, "-4").await;
     shown
@@ -146,7 +146,7 @@ fn root_container_waits_for_its_cluster_after_a_reboot() {
             })
             .await;
         }
-        // A user who does not want to wait any longer can stop it.
+        // A user can stop a container that is waiting for its cluster.
         test.shoal("worker1", "stop -t 0 gone").await;
         test.cluster_mut().reboot("manager1").await.unwrap();
         eventually("it runs again", async || match status(test, "box").await.as_str() {
@@ -176,7 +176,8 @@ mod ci {
             let id = id.trim();
             let inside = Space::of_container(test, "worker1", id);
 
-            // From the local bridge into a network of the cluster, with address and name.
+            // Connect a container on the local bridge to a cluster network, with a fixed address
+            // and an alias.
             let line = format!("network connect --alias other --ip {BOX} two box");
             test.shoal("worker1", &line).await;
             let two = SocketAddr::from((vip4(test, "in-two").await, 8080));
@@ -238,7 +239,7 @@ mod ci {
                 reaches("the first network still", &inside, place, client).await;
             }
 
-            // While it does not run, its network requests change.
+            // Change the container's networks while it is stopped.
             test.shoal("worker1", "stop -t 0 box").await;
             test.shoal("worker1", "network disconnect one box").await;
             eventually("it is to be in the second network again", async || {

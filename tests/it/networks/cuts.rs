@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 /// The host that is cut off.
 const CUT: &str = "worker3";
-/// Longest time from the cable's return until every name is right on every host.
+/// Longest time from reconnecting the host until every name resolves correctly on every host.
 const HEALED_MAX: Duration = Duration::from_secs(2);
-/// Longest time until the others exclude a silent node.
+/// Longest time until the other nodes exclude an unreachable node.
 const SUSPECTED_MAX: Duration = Duration::from_secs(2);
-/// Tasks of the service whose names are asked for.
+/// The number of tasks of the service whose names are looked up.
 const TASKS: usize = 4;
 
-/// The container on each host that asks.
+/// The container on each host that makes the DNS lookups.
 struct Client<'a> {
     host: &'a Host,
     container: String,
@@ -86,7 +86,8 @@ fn names_survive_a_cut_of(length: Duration) {
             })
             .await;
         }
-        // A node that hears no peers suspects itself: its names are unchanged and still resolve.
+        // A node that can reach no peer assumes that it is the isolated one, so its DNS answers
+        // stay unchanged.
         loop {
             assert_eq!(apart[0].look_up("tasks.web").await.unwrap(), before, "on {CUT}");
             let left = length.saturating_sub(cut.elapsed());

@@ -159,7 +159,8 @@ fn ruleset(lines: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// Connections whose destination was changed, as those to virtual IPs and published ports.
+/// Returns the tracked connections with destination NAT, such as those to virtual IPs and published
+/// ports.
 fn tracked(lines: &[String]) -> Vec<String> {
     let changed = lines.iter().filter(|line| {
         let fields = |name: &str| -> Vec<String> {
@@ -194,13 +195,13 @@ fn cgroups(parent: &str) -> Vec<String> {
             }
         }
     }
-    // The first task makes this group, and it stays.
+    // Ignore this cgroup, because it is created for the first task and never removed.
     found.retain(|path| !path.ends_with("/without-data"));
     found
 }
 
-/// A process's open files: paths, and the kinds of all else. The files of events and usage are left
-/// out, because time opens them.
+/// Returns a process's open files: the path of each file, and the kind of any other descriptor.
+/// Event and usage files are left out, because they are opened as time passes.
 fn files(pid: i32) -> Vec<String> {
     let dir = format!("/proc/{pid}/fd");
     let numbers = names(Path::new(&dir)).into_iter();

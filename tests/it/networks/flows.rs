@@ -1,4 +1,4 @@
-//! Long flows and many connections through everything that happens to a cluster.
+//! Long-lived flows and many short connections must survive every kind of change in a cluster.
 
 use crate::harness::flow::{self, Flow, PORT, connections, netd_pid};
 use crate::harness::netcheck;
@@ -9,11 +9,11 @@ use shoal_playground::Host;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// A host outside of the cluster has this number in its address.
+/// The host number in the address of a client outside of the cluster.
 const CLIENT_NUMBER: u8 = 200;
-/// Connections whose spread over replicas is looked at.
+/// The number of connections whose distribution over replicas is measured.
 const CONNECTIONS: u32 = 3_000;
-/// Replicas that they are spread over.
+/// The number of replicas that the connections are distributed over.
 const REPLICAS: u32 = 3;
 /// How far a replica's share may be from the mean, in standard deviations.
 const DEVIATIONS_MAX: f64 = 5.0;
@@ -24,7 +24,7 @@ fn on(node: &str) -> String {
     format!("node.hostname=={node}")
 }
 
-/// A service of one container that does nothing, whose network clients use.
+/// Creates a service with one idle container. Clients run in that container's network namespace.
 async fn source(test: &TestCluster, node: &str, network: &str) -> String {
     let line = format!(
         "svc create -d --name source --network {network} --constraint {} --stop-signal SIGKILL busybox sleep 100000",
@@ -67,13 +67,15 @@ impl Stage {
         stage
     }
 
-    /// From where, and at which address, the servers are asked: inside, and outside.
+    /// Returns the two paths to the servers, from inside and from outside the cluster: the client's
+    /// host, its container if any, and the target address.
     fn ways<'a>(&'a self, test: &'a TestCluster) -> [(&'a Host, Option<&'a str>, Ipv4Addr); 2] {
         let host = |name| test.cluster().host(name).unwrap();
         [(host("worker2"), Some(&self.source), self.vip), (host("client"), None, self.door)]
     }
 
-    /// Starts a client in each way that connects again and again, twice at a time.
+    /// Starts a client on each of the two paths. Each client connects repeatedly, with two
+    /// connections at a time.
     pub(crate) async fn connect(&self, test: &TestCluster) -> Vec<Flow> {
         let mut running = Vec::new();
         for (host, container, to) in self.ways(test) {
@@ -102,7 +104,7 @@ impl Flows {
         flows
     }
 
-    /// None of them may have lost or doubled anything, nor have paused for long.
+    /// Stops the flows, and checks that none lost or duplicated data, or stalled for long.
     pub(crate) async fn end(self) {
         let mut seen: Vec<Value> = Vec::new();
         for flow in self.tcp {
@@ -139,7 +141,7 @@ fn netds_of_workers(all: &[(String, i32)]) -> Vec<(String, i32)> {
     all.iter().filter(|(name, _)| name.starts_with("worker")).cloned().collect()
 }
 
-/// New keys on every node; waits until all are in use.
+/// Rotates the keys on every node, and waits until all new keys are in use.
 async fn change_keys(test: &TestCluster) {
     let keys = async || -> Result<BTreeSet<String>, String> {
         let shown =
@@ -160,7 +162,8 @@ async fn change_keys(test: &TestCluster) {
     .await;
 }
 
-/// Every connection was answered, and each server's share is what chance explains.
+/// Checks that every connection was answered, and that the distribution over the servers is even,
+/// within random variation.
 fn assert_spread(seen: &Value) {
     println!("spread: {seen}");
     assert_eq!(seen["failed"], 0, "{seen}");
@@ -192,7 +195,7 @@ async fn echo_tasks(test: &TestCluster) -> Result<Vec<(IpAddr, bool)>, String> {
     Ok(running.filter_map(read).collect())
 }
 
-/// Times that other services come, change and go.
+/// How many times other services are created, changed and removed.
 const ROUNDS: usize = 4;
 
 mod ci {
@@ -391,8 +394,8 @@ mod long {
         netcheck::with_cluster(1, 2, async |test| {
             let stage = Stage::set(test, 3, "worker1", &[]).await;
             let mut running = stage.connect(test).await;
-            // The client connects through two nodes at a time. Now and then both nodes see the same
-            // source port, and lead it to the same task.
+            // The client connects through two nodes at once. Occasionally both nodes see the same
+            // source port, and forward it to the same task.
             let client = test.cluster().host("client").unwrap();
             let other = test.cluster().host("manager1").unwrap().address;
             flow::answers(client, None, other).await;

@@ -12,7 +12,7 @@ const V4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const V6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 const LOCAL: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
-/// Whether a process of the host could have the TCP port.
+/// Whether a process on the host could bind the TCP port.
 fn is_free(space: &Space, address: IpAddr, port: u16) -> bool {
     match space.run(|| TcpListener::bind((address, port))) {
         Ok(_) => true,
@@ -31,7 +31,7 @@ async fn becomes(space: &Space, address: IpAddr, port: u16, free: bool) {
     .await;
 }
 
-/// Until `net check` says, or no longer says, that a port is taken.
+/// Waits until `net check` reports a port as taken, or stops doing so if `expected` is false.
 async fn told(test: &TestCluster, text: &str, expected: bool) {
     eventually(&format!("`{text}` is told: {expected}"), async || {
         let output = test.cluster().host("manager1").unwrap();
@@ -92,7 +92,7 @@ fn root_published_port_is_kept_from_processes_of_the_host() {
         assert!(is_free(&host, V6, 8_003));
         let udp = host.run(|| UdpSocket::bind((V4, 81)));
         assert_eq!(udp.unwrap_err().kind(), ErrorKind::AddrInUse);
-        // Published at one address of the machine: the others are free.
+        // A port that is published at one address of the machine stays free at its other addresses.
         becomes(&host, IpAddr::V4(wire(test, "manager1").v4), 83, false).await;
         assert!(is_free(&host, LOCAL[0], 83));
         // The port stays reserved and served while the daemon is gone.
@@ -112,7 +112,7 @@ fn root_published_port_is_kept_from_processes_of_the_host() {
     });
 }
 
-/// One datagram there and back.
+/// Sends one datagram and waits for its echo.
 fn echoed(place: SocketAddr) -> std::io::Result<()> {
     let any = if place.is_ipv4() { V4 } else { V6 };
     let socket = UdpSocket::bind((any, 0))?;

@@ -4,7 +4,8 @@ use crate::harness::{TestCluster, eventually, script, with_hosts};
 
 const HOSTS: [&str; 3] = ["manager1", "manager2", "worker1"];
 
-/// Gives a host only `fd99::NUMBER`, and a daemon that was told no address.
+/// Leaves a host with `fd99::NUMBER` as its only address, and restarts its daemon without a
+/// configured address.
 async fn renumber(test: &mut TestCluster, name: &str, number: usize) {
     let host = test.cluster_mut().host_mut(name).unwrap();
     host.stop_daemon().await.unwrap();

@@ -1,5 +1,5 @@
-//! Large packets: the network's own MTU, segments that are cut to the path, and errors that report
-//! a smaller one.
+//! Large packets: a network's own MTU, TCP segments that are clamped to the path's MTU, and errors
+//! that report a smaller MTU.
 
 use crate::harness::spaces::{Space, add_ipv6, ends, wire};
 use crate::harness::{eventually, with_cluster};
@@ -47,7 +47,7 @@ fn path_mtu(space: &Space, to: SocketAddr, bytes: usize) -> Option<usize> {
             match socket.send(&vec![0; bytes]) {
                 Err(err) if err.raw_os_error() == Some(libc::EMSGSIZE) => break true,
                 _ if start.elapsed() > TIME => break false,
-                // The error is on its way.
+                // The error that reports the MTU has not arrived yet.
                 _ => std::thread::yield_now(),
             }
         };
@@ -70,7 +70,8 @@ fn tcp_packets(space: &Space) -> std::net::UdpSocket {
         // SAFETY: a plain system call; its descriptor has no owner yet.
         let fd = unsafe { libc::socket(libc::AF_INET, libc::SOCK_RAW, libc::IPPROTO_TCP) };
         assert!(fd >= 0);
-        // SAFETY: it was just made, and is a socket with receive and a time limit like any other.
+        // SAFETY: the descriptor was just created and has no other owner. Receiving and timeouts
+        // work on it as on any other socket.
         let socket = unsafe { UdpSocket::from_raw_fd(fd) };
         socket.set_read_timeout(Some(TIME)).unwrap();
         socket

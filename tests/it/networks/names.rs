@@ -1,4 +1,5 @@
-//! The names that stacks rely on: the host names of tasks, and the services of the own stack.
+//! The names that stacks rely on: the host names of tasks, and the names of services in the same
+//! stack.
 
 use crate::harness::{script, with_cluster};
 use crate::networks::redis::root_of;

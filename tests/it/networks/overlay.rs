@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) const WHO: &str = "mkdir -p /www/cgi-bin; printf '#!/bin/sh\\necho Content-type: text/plain\\necho\\necho $(hostname) \
                    $REMOTE_ADDR\\n' > /www/cgi-bin/who; chmod 755 /www/cgi-bin/who; exec httpd -f -p 8080 -h /www";
 
-/// A host outside of the cluster has this number in its address.
+/// The host number in the address of a client outside of the cluster.
 pub(crate) const CLIENT_NUMBER: u8 = 200;
 
 /// The response to a request.
@@ -38,7 +38,7 @@ pub(crate) async fn create(
     test.wait_running("manager1", name, count).await;
 }
 
-/// Makes the service `name` of containers that say who they are.
+/// Creates the service `name`, whose containers answer requests with their host name.
 pub(crate) async fn create_who(test: &TestCluster, name: &str, replicas: usize, words: &[&str]) {
     let count = replicas.to_string();
     let words: Vec<&str> =
@@ -87,8 +87,9 @@ pub(crate) fn parsed(text: &str) -> Result<Answer, String> {
     }
 }
 
-/// Asks from within a container. The name is resolved in a separate step: a program that is linked
-/// statically with glibc would load its resolver from the image, which has none.
+/// Sends a request from within a container. The name is resolved in a separate step, because a
+/// program that is linked statically with glibc would load its resolver from the image, which has
+/// none.
 async fn ask_in(
     test: &TestCluster,
     node: &str,
@@ -108,7 +109,7 @@ async fn ask_in(
     parsed(&exec(test, node, container, &words).await?)
 }
 
-/// Asks from a host.
+/// Sends a request from a host.
 async fn ask_from(test: &TestCluster, host: &str, place: &str) -> Result<Answer, String> {
     let url = format!("http://{place}/cgi-bin/who");
     let words = ["busybox", "timeout", "3", "busybox", "wget", "-q", "-O", "-", &url];
@@ -237,7 +238,7 @@ pub(crate) async fn virtual_address(test: &TestCluster, service: &str) -> Ipv4Ad
     address.parse().unwrap_or_else(|_| panic!("no virtual IP: {text}"))
 }
 
-/// Slot to address of the tasks of `web`, as their nodes say.
+/// Returns the address of each task of `web` by slot, as reported by the tasks' nodes.
 async fn web_addresses(test: &TestCluster) -> BTreeMap<String, Ipv4Addr> {
     let mut found = BTreeMap::new();
     for (name, node) in test.running("manager1", "web").await {
@@ -277,7 +278,8 @@ fn root_published_port_answers_on_every_node_and_shows_the_clients_address() {
             let counts =
                 spread(20, async || ask_from(test, "client", &format!("{address}:80")).await).await;
             assert_eq!(counts.len(), 2, "by {node}: {counts:?}");
-            // From the node itself too, by its address and by its loopback address.
+            // The port is also reachable from the node itself, at its own address and at its
+            // loopback address.
             for place in [format!("{address}:81"), "127.0.0.1:81".to_owned()] {
                 ask_from(test, &node, &place).await.unwrap();
             }
@@ -331,10 +333,11 @@ fn root_networks_are_isolated_and_internal_ones_have_no_outbound_access() {
             })
             .await;
         }
-        // A container in one resolves no name of the other, and gets through to no address of it,
-        // on its own host or another.
+        // A container in one network can neither resolve the names of the other network nor reach
+        // its addresses, whether on the same host or another.
         let unknown = ask_in(test, "manager1", &front, "back:8080").await;
-        // `nslookup` writes no error, unlike a client that failed to run it.
+        // Check that the error output is empty. That shows that `nslookup` itself failed, because
+        // the client would print an error if it could not run it.
         let unknown = unknown.unwrap_err();
         assert!(unknown.ends_with("exited with code 1: "), "{unknown}");
         for address in [back_address, both_in_back] {
@@ -371,7 +374,8 @@ fn root_containers_are_attached_by_name_with_address_and_aliases() {
             &["--network", "open", "--constraint", "node.hostname==manager1"],
         )
         .await;
-        // On a worker, which can't ask its own daemon for the cluster's networks.
+        // Attach a standalone container on a worker, whose daemon can't list the cluster's
+        // networks.
         let line = "run -d --name alone --network open --ip 10.77.0.99 --network-alias other busybox sleep 100000";
         test.shoal("worker1", line).await;
         let alone = test.shoal("worker1", "ps -q --no-trunc --filter name=alone").await;
@@ -406,7 +410,7 @@ fn root_containers_are_attached_by_name_with_address_and_aliases() {
                 assert!(refused.contains(network), "{node}: {refused}");
             }
         }
-        // Stopped, its address is free again; started, it has it back.
+        // Stopping the container frees its address, and starting it assigns the same address again.
         test.shoal("worker1", "stop -t 0 alone").await;
         eventually("the address is free", async || {
             let line = "run --rm --network open --ip 10.77.0.99 busybox true";
@@ -454,8 +458,8 @@ fn root_names_and_new_connections_live_on_without_daemons() {
                 let host = test.cluster_mut().host_mut(node).unwrap();
                 host.kill_daemon().await.unwrap();
             }
-            // With the daemon dead the resolver, another process, answers as before, and so do
-            // kernel and mesh.
+            // While the daemon is dead, DNS still works because the resolver is a separate process.
+            // The kernel and the mesh keep working too.
             let names = ["nslookup", "-type=a", "web", "127.0.0.11"];
             let found = run_inside(test, "worker2", &source, &names).await;
             assert!(found.contains("10."), "{node}: {found}");
@@ -507,7 +511,7 @@ fn root_mesh_is_checked_and_its_keys_are_changed_on_demand() {
             .await;
             let value: serde_json::Value = serde_json::from_str(&json).unwrap();
             let nodes = value["Nodes"].as_array().unwrap().clone();
-            // The kernel's device where there is one: the daemon uses it by default.
+            // The daemon uses the kernel's WireGuard by default, if the kernel has it.
             let kernels = std::path::Path::new("/sys/module/wireguard").exists();
             let expected = if kernels { "kernel" } else { "userspace" };
             for node in &nodes {

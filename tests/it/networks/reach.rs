@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 const ON_MANAGER: [&str; 2] = ["--constraint", "node.hostname==manager1"];
 const ON_WORKER: [&str; 2] = ["--constraint", "node.hostname==worker1"];
 
-/// Waits for an answer from there.
+/// Waits until a request from `space` to `place` is answered.
 async fn answered(what: &str, space: &Space, place: SocketAddr) -> Answer {
     let what = format!("{what} at {place}");
     eventually(&what, async || space.ask(place)).await
@@ -31,7 +31,8 @@ fn root_dual_stack_service_answers_by_both_families_inside_and_outside() {
         create_who(test, "web", 1, &[&words[..], &ON_WORKER].concat()).await;
         create_who(test, "self", 1, &[&["--network", "dual"][..], &ON_MANAGER].concat()).await;
         let outside = Space::of_host(test, "client");
-        // By the node with the task, and by the one without: the client's own address is seen.
+        // The task sees the client's real address, both through the node that runs the task and
+        // through the other node.
         for node in ["manager1", "worker1"] {
             for port in [80, 81] {
                 let addresses = wire(test, "client").all().into_iter();
@@ -104,15 +105,15 @@ fn root_container_in_several_networks_speaks_in_each_with_its_own_address() {
                 exec(test, "manager1", &id, &["nslookup", &name]).await.unwrap();
             }
         }
-        // The default route comes from the first network that has one, in both families; nothing
-        // leaves by the inner one.
+        // In both IP families, the default route comes from the first network that provides one. No
+        // traffic leaves through the internal network.
         for family in ["-4", "-6"] {
             let routes = default_routes(test, "manager1", &id, family).await;
             assert!(routes.contains("dev eth1"), "{routes}");
             assert_eq!(routes.lines().count(), 1, "{routes}");
         }
-        // A published port is the one way into an inner network, and its answers return through the
-        // interface that received the request.
+        // A published port is the only way into an internal network, and its answers return through
+        // the interface that received the request.
         let client = Space::of_host(test, "client");
         for port in [84, 85, 86] {
             let addresses = wire(test, "client").all().into_iter();
@@ -157,8 +158,8 @@ fn root_ports_of_nodes_and_of_the_cluster_stand_side_by_side_with_their_limits()
             let answer = answered("an allowed client", &outside, at(node, 82)).await;
             assert_eq!(answer.client, "10.99.0.200");
         }
-        // The node's own port is nowhere else; disallowed clients are dropped; other addresses have
-        // nothing.
+        // A node-local port is closed on other nodes, disallowed clients are dropped, and a port at
+        // one address is closed at the others.
         assert_eq!(outside.reached(&[at(manager, 81), at(worker, 83)]), []);
         assert_eq!(from_manager.reached(&[at(worker, 82)]), []);
         let before = crate::harness::spaces::drops(test, "worker1").await;

@@ -151,7 +151,7 @@ async fn tags(place: &ClientNetwork, at: Ipv4Addr) -> BTreeMap<Ipv4Addr, String>
     found
 }
 
-/// A load: the writes acknowledged so far, and its end.
+/// A running writer: the number of writes acknowledged so far, and the handle for its final result.
 struct Load {
     acknowledged: Arc<AtomicUsize>,
     writing: JoinHandle<(BTreeSet<u64>, Duration)>,
@@ -188,7 +188,7 @@ async fn grown(loads: &BTreeMap<Ipv4Addr, Load>) {
     .await;
 }
 
-/// Writes keys with a tag one after the other; answers which were acknowledged, and the longest
+/// Writes keys with a hash tag one after the other. Returns the acknowledged keys, and the longest
 /// time without an acknowledgement.
 async fn write(
     place: ClientNetwork,
@@ -235,7 +235,7 @@ async fn write(
                     acknowledged.insert(number);
                     count.store(acknowledged.len(), Ordering::Relaxed);
                 }
-                // An error, its end, or silence: retry through another node.
+                // After an error, the end of the output or a timeout, retry through another node.
                 Ok(_) | Err(_) => break,
             }
             longest = longest.max(last.elapsed());
@@ -281,7 +281,8 @@ async fn create(test: &TestCluster) -> (ClientNetwork, Vec<Ipv4Addr>) {
     for at in &addresses {
         eventually("a member answers", async || place.cli(*at, &["ping"]).await).await;
     }
-    // The first ones become masters: one that is alone on a worker must be among them.
+    // The first members in the list become masters. Put a member that is alone on its worker among
+    // them.
     let mut order = addresses.clone();
     for node in ["worker1", "worker2"] {
         let there = netcheck::addresses_on(test, "redis", node).await.unwrap();
@@ -329,7 +330,8 @@ async fn victim(
         let slots: Vec<usize> =
             (0..MEMBERS).filter(|slot| there.contains(&addresses[*slot].into())).collect();
         let lost: Vec<Ipv4Addr> = slots.iter().map(|slot| addresses[*slot]).collect();
-        // A master and its replica together would be lost for good.
+        // Choose a worker that runs only one master, because losing a master together with its
+        // replica would lose their data permanently.
         if lost.iter().filter(|address| is_master(address)).count() == 1 && lost.len() == 1 {
             return (node.to_owned(), lost, slots.iter().map(|slot| slot + 1).collect());
         }

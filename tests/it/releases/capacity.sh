@@ -46,7 +46,7 @@ docker kill "$(containers shop_db)"
 soon has 'it runs again' shoal svc explain shop_db
 lacks failed shoal deploy
 
-for loss in 'it is the only server' 'site shop.test goes down' 'service shop_web loses all' \
+for loss in 'it is the only node' 'site shop.test goes down' 'service shop_web loses all' \
   'volume shop_data IS LOST' 'built images) IS LOST'; do
   has "$loss" shoal node what-if manager1
 done
@@ -55,5 +55,5 @@ has 'site shop.test will be UNAVAILABLE' shoal machine reboot --plan manager1
 # The autoscaler adds no replica for which there is no free memory.
 shoal svc update --autoscale 1-3 --autoscale-cpu 1% --autoscale-warm-up 1s shop_web
 docker exec -d "$(containers shop_web)" sh -c 'while :; do seq 50000; sleep 0.1; done >/dev/null'
-soon has 'no node has the free memory' shoal svc explain shop_web
+soon has 'no node has enough free memory' shoal svc explain shop_web
 is 1 lines containers shop_web

@@ -76,8 +76,8 @@ has serving ann logs
 refused 'no service `wbe`' ann logs wbe
 is '.gitignore Dockerfile compose.yaml conf index.html motd' ann svc exec web ls -A /www
 is shop_data ann volume inspect --cluster -f '{{.Name}}' data
-refused 'write `shop_db`' ann svc rm db
-refused 'write `shop_data`' ann volume reset data
+refused 'use `shop_db`' ann svc rm db
+refused 'use `shop_data`' ann volume reset data
 refused 'invalid stack name' ann stack rm .
 create web --replicas 0 busybox
 is web ann svc inspect -f '{{.Spec.Name}}' web
@@ -115,7 +115,7 @@ ann rollback
 is one ann svc exec web cat /www/index.html
 
 echo junk >>.git/info/exclude; touch junk
-has 'another image: `junk`' ann deploy --plan
+has 'a different image: `junk`' ann deploy --plan
 
 # A file that can't be read sends no command to another cluster.
 echo '}{' >>compose.yaml

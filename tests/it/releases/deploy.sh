@@ -107,7 +107,7 @@ echo 'name: ignored
 services: {app: {image: busybox, volumes: ["./data:/data", "./media:/media", "./.env:/env"], x-cron: "@daily"}}' >site.yml
 mkdir media
 deploy --plan
-has 'path ./media: data, in volume blog_dir-media' cat "$said"
+has 'path ./media: data directory, stored in volume blog_dir-media' cat "$said"
 has 'path ./.env: files of the release' cat "$said"
 has '`x-cron`: it has no effect' cat "$said"
 has 'service news_app: create' shoal deploy --plan -p news
@@ -119,12 +119,12 @@ echo 'secrets: {password: {file: ./password.txt}}
 services: {app: {build: ., env_file: app.env, secrets: [password], x-stopped-page: closed, deploy: {labels: {shoal.drain_timeout: 9s}}}}' >compose.yaml
 deploy --plan
 has "add the line \`password.txt\` to .dockerignore" cat "$said"
-has 'The build does not get `app.env`' cat "$said"
+has 'The build context excludes `app.env`' cat "$said"
 has 'did you mean `shoal.drain-timeout`?' cat "$said"
 has 'write `stopped-page=CONFIG`' cat "$said"
 cp app.env app.env.bak
 deploy --plan
-has 'The build does not get `app.env`, `app.env.bak`' cat "$said"
+has 'The build context excludes `app.env`, `app.env.bak`' cat "$said"
 rm app.env.bak
 printf '*.txt\napp.env\n' >.dockerignore
 deploy --plan

@@ -21,7 +21,7 @@ destructive_changes() {
 
     write web x-route data:/data
     refused 'would lose its last route' shoal deploy
-    refused '--prune does not override that' shoal deploy --prune
+    refused '--prune does not override this check' shoal deploy --prune
     write web x-notes data:/data
     refused 'add --prune' shoal deploy
     refused 'add --prune' shoal deploy --plan
@@ -86,10 +86,10 @@ variables() {
     commit "A colleague's change"
     shoal deploy
     git checkout -q HEAD~1
-    has 'undoes that release' shoal deploy --plan
+    has 'would undo that release' shoal deploy --plan
     git checkout -q main
     git -c user.name=Ann -c user.email=ann@example.com commit -q --amend -m 'The same change'
-    lacks 'undoes that release' shoal deploy --plan
+    lacks 'would undo that release' shoal deploy --plan
 }
 
 broken_sites() {

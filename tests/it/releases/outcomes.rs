@@ -1,4 +1,4 @@
-//! `deploy` is quiet when all is well, and fails when it is not.
+//! `deploy` is quiet when the deployment succeeds, and fails when it does not.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

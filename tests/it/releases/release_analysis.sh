@@ -36,7 +36,7 @@ no_match -vx -e 1 -e bad visits
 shoal svc update -d --canary 50% --env-add V=bad shop
 soon is rollback_completed state shop
 has "$numbers" message
-refused 'only requests can promote' shoal svc update --canary 50% --judge off --promote-after 1s --env-add V=bad shop
+refused 'requires release analysis' shoal svc update --canary 50% --judge off --promote-after 1s --env-add V=bad shop
 shoal svc update -q --canary 50% --judge off --env-add V=bad shop
 soon eval "shoal svc explain shop | grep -E 'failed [2-9][0-9] of .* \(--judge off\)'"
 is paused state shop

@@ -165,7 +165,7 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
             assert!(said.contains(part), "{said}");
         }
 
-        // Morocco's file has changes that no rule describes.
+        // Morocco's time zone file has transitions that no recurring rule describes.
         for (zone, clock) in [("Asia/Kolkata", "T18:30:00Z"), ("Africa/Casablanca", ":00:00Z")] {
             shoal(&format!("svc update -d --schedule @yearly --time-zone {zone} say")).await;
             let (_, runs) = request(test, "GET /shoal/v1/services/say/runs", "");
@@ -207,13 +207,14 @@ fn root_a_scheduled_job_runs_once_for_each_time_when_the_leader_dies() {
         .await;
         let times: BTreeSet<_> = runs.lines().map(|run| run.split('/').next()).collect();
         assert_eq!(times.len(), runs.lines().count(), "{runs}");
-        // Each run adds one iteration to the initial one, which is not a run.
+        // The job's iteration index is the number of runs plus one, because the initial iteration
+        // is not a run.
         let line = "svc inspect tick --format {{.JobStatus.JobIteration.Index}}";
         assert_eq!(test.shoal(other, line).await.trim(), (ticks(test) + 1).to_string(), "{runs}");
     });
 }
 
-/// The text with single blanks.
+/// Collapses each run of whitespace into one space.
 fn words(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

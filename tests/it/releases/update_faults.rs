@@ -33,7 +33,7 @@ async fn begin_update(test: &TestCluster) {
     .await;
 }
 
-/// Waits for the state of the update. At every look at least `floor` tasks serve.
+/// Waits until the update reaches `state`. Checks on every poll that at least `floor` tasks serve.
 async fn ends(test: &TestCluster, on: &str, floor: usize, state: &str) -> String {
     eventually(&format!("the update is {state}"), async || {
         let line = "svc inspect web --format {{.UpdateStatus.State}}:{{.UpdateStatus.Message}}";

@@ -2,7 +2,8 @@
 
 use crate::harness::{TestCluster, eventually, with_cluster};
 
-/// Sleeps without ignoring the stop signal: a busybox applet as process 1 would.
+/// A sleep command that stops promptly. It uses SIGKILL, because a busybox applet as process 1
+/// ignores the default stop signal.
 pub(crate) const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 
 #[test]
@@ -25,7 +26,7 @@ fn root_update_to_an_image_that_is_not_there_stops_nothing_and_is_no_success() {
         assert!(refusal.contains("already running that spec"), "{refusal}");
         assert_eq!(test.shoal("manager1", "ps -q").await, before);
 
-        // How to recover from a paused update.
+        // Recover from the paused update by rolling back.
         test.shoal("manager1", "svc rollback one").await;
         test.shoal("manager1", "svc scale one=2").await;
         let state = "svc inspect two --format {{.UpdateStatus.State}}";
@@ -57,7 +58,8 @@ fn root_update_passes_over_a_machine_that_is_off() {
 #[test]
 fn root_version_that_crashes_after_a_second_leaves_the_service_up() {
     with_cluster(1, 0, async |test| {
-        // The long window keeps a slow machine from mistaking a late crash for a success.
+        // The monitor window is long, so that on a slow machine a late crash is not mistaken for a
+        // success.
         for (name, options, survivors) in [
             ("stop", "--replicas 4", 3),
             ("start", "--replicas 2 --update-order start-first", 2),

@@ -31,7 +31,7 @@ END
     docker node update --label-add web=yes worker1
     refused '`./site`: it is not empty, and git does not track it' dan deploy
     git init -q; git add -A
-    has 'path ./site/uploads: data, in volume shop_dir-site.uploads' dan deploy --plan
+    has 'path ./site/uploads: data directory, stored in volume shop_dir-site.uploads' dan deploy --plan
     lacks project.files docker image ls
     dan deploy
     is '400 one' run_in shop_web 'stat -c %a /etc/app.conf; cat /etc/app.conf'
@@ -57,7 +57,7 @@ END
     printf 'SQLite format 3\0' >site/notes
     refused '`notes` in it belongs to a local database' dan deploy --allow-read ..
     echo private >site/notes
-    refused '`./site`: git does not track it, and it would be sent' shoal deploy --allow-read ..
+    refused '`./site`: git does not track this path, and its content would replace' shoal deploy --allow-read ..
     rm site/notes
 
     # A change replaces only the tasks that mount it, and a rollback undoes it.
@@ -126,7 +126,7 @@ returning() {
     soon has 'node `manager1` keeps modified copies of uploaded bind mounts' shoal status
     shoal volume prune -af
     echo two >pages/index
-    refused 'has written `/pages/new`, and would lose that' shoal stack deploy Blog
+    refused 'has written `/pages/new`, which would be lost' shoal stack deploy Blog
     echo one >pages/index
     sed -i 's/{app: {/{web: {scale: 2, /' compose.yaml
     shoal stack deploy Blog
@@ -135,7 +135,7 @@ returning() {
     # The service is still none with data.
     docker node update --availability drain manager1
     soon is 'index index' on worker1 within Blog_web ls /pages
-    soon refused "its tasks on other nodes don't see that" shoal status
+    soon refused "tasks on other nodes don't see those writes" shoal status
 }
 
 writing() {
@@ -154,17 +154,17 @@ writing() {
     soon has 'was written to on node `manager1`' shoal svc explain wiki_app
 
     sed 's|:/motd|&:ro|' compose.yaml >read-only.yaml
-    refused 'has written `/motd`, and would lose that' shoal deploy -c read-only.yaml
+    refused 'has written `/motd`, which would be lost' shoal deploy -c read-only.yaml
     chmod 600 motd
-    refused 'has written `/motd`, and would lose that' shoal deploy
+    refused 'has written `/motd`, which would be lost' shoal deploy
     echo two >motd
-    has 'has written `/motd`. New tasks start without that; it is kept in' shoal deploy --ignore-existing-data
+    has 'has written `/motd`. New tasks start without that data; it is kept in' shoal deploy --ignore-existing-data
     is 'two row' run_in wiki_app 'cat /motd /conf/pages'
     echo two >conf/settings
-    refused 'has written `/conf/pages`, and would lose that' shoal deploy
+    refused 'has written `/conf/pages`, which would be lost' shoal deploy
     cp -r conf renamed; git add renamed
     sed 's|./conf:|./renamed:|' compose.yaml >renamed.yaml
-    refused 'the mount has another source now' shoal deploy -c renamed.yaml
+    refused 'the mount now has a different source' shoal deploy -c renamed.yaml
     echo 'x-paths: {./conf: data}' >>compose.yaml
     refused 'wiki_dir-conf`, deploy, and scale them up again' shoal deploy
 
@@ -184,7 +184,7 @@ writing() {
     mkdir -p "$server/db"; cd "$server" || exit
     echo "services: {db: {$idle, volumes: ['./db:/db'], deploy: {$quick}}}" >compose.yaml
     echo 'x-dialect: swarm' >compose.override.yaml
-    has 'a relative bind is a path on the server' shoal deploy
+    has 'a relative bind mount is a path on the server' shoal deploy
     run_in old_db 'echo row >/db/rows'
     in_project old; cp "$server/compose.yaml" .
     echo 'x-dialect: compose' >>compose.yaml

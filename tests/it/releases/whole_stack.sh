@@ -74,7 +74,7 @@ going_back() {
     MIGRATION=2 PASSWORD=new deploy_fails bad
     says 'A database keeps the password'
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    says 'may not work with what the job `shop_migrate` has changed'
+    says 'may not work with the changes made by job `shop_migrate`'
     is 'V=1 V=bad V=bad V=1' versions
     # The database keeps the new password, so the old one would be of no use.
     soon is new within shop_web cat /run/secrets/password

@@ -30,7 +30,7 @@ pub(crate) async fn start(test: &mut TestCluster, host: &str, state: &str) {
     wait_state(test, host, state).await;
 }
 
-/// Returns the client's complaint.
+/// Runs `swarm unlock` with `key`, and returns the client's error output.
 pub(crate) async fn unlock(test: &TestCluster, host: &str, key: &str) -> String {
     let mut client = test.cluster().host(host).unwrap().client(["swarm", "unlock"]);
     let piped = std::process::Stdio::piped;
@@ -63,7 +63,7 @@ fn root_a_locked_manager_keeps_its_tasks_and_needs_its_key() {
     with_cluster(1, 0, async |test| {
         test.shoal("manager1", &format!("svc create --name web {SLEEP}")).await;
         let container = test.shoal("manager1", "ps -q").await;
-        // A key that nobody has read locks nothing.
+        // Autolock does not take effect until someone has read the unlock key.
         test.docker_script(
             r#"api() { curl -fsS --unix-socket "${DOCKER_HOST#unix://}" "$@"; }
             version=$(docker info --format '{{.Swarm.Cluster.Version.Index}}')
@@ -124,7 +124,8 @@ fn root_a_manager_that_missed_a_new_unlock_key_opens_with_the_old_one_once() {
         start(test, "manager3", "locked").await;
         assert_eq!(unlock(test, "manager3", &new).await, "");
         test.shoal("manager1", "node demote manager3").await;
-        // Raft's key would open old copies of the log, so it never comes back in the clear.
+        // The demoted manager must not write Raft's key back unencrypted, because that key would
+        // decrypt old copies of the log.
         eventually("`manager3` has only its own key", async || {
             let there = key_files(test, "manager3");
             if there == [true, false, false] { Ok(()) } else { Err(format!("{there:?}")) }
@@ -145,7 +146,8 @@ fn root_a_rotation_of_the_root_waits_for_a_node_that_is_off_and_changes_the_toke
         stop(test, "worker1").await;
         test.docker("manager1", &["swarm", "ca", "--rotate", "--detach"]).await;
         test.docker_script(
-            "for _ in $(seq 300); do docker info 2>&1 | grep -q 'waits for .worker1.: ' && exit; sleep 0.05; done; false",
+            "for _ in $(seq 300); do docker info 2>&1 | grep -q 'waiting for .worker1.: ' && exit; \
+             sleep 0.05; done; false",
         )
         .await;
         assert!(test.refused("manager1", "swarm ca --rotate").await.contains("in progress"));

@@ -48,12 +48,13 @@ macro_rules! frames {
     ($($value:expr),+ $(,)?) => { [$(framed(&codec::encode(&$value).unwrap())),+].concat() };
 }
 
-/// Raft's first frame, from an invented member, to each id that a manager may have.
+/// Returns a copy of `request` for each id that a manager may have, preceded by Raft's first frame
+/// from a nonexistent member.
 fn to_each_member(request: &[u8]) -> Vec<Vec<u8>> {
     (1..=3u64).map(|to| [&frames!((u64::MAX, to)), request].concat()).collect()
 }
 
-/// Claims to hold a volume that is not the sender's.
+/// Returns a report that falsely claims another node's volume for the sender.
 fn false_report() -> VolumeReport {
     VolumeReport {
         volume_id: shoal_model::VolumeId::from_bits(1),
@@ -76,8 +77,8 @@ fn false_report() -> VolumeReport {
     }
 }
 
-/// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile
-/// without some.
+/// Returns well-formed requests for `method` that would do harm if they were executed. The match is
+/// exhaustive, so each new method must get some.
 #[expect(clippy::too_many_lines, reason = "one flat match with an arm for each method")]
 fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
     let vote = (u64::MAX, u64::MAX, true);
@@ -221,8 +222,8 @@ static EXTREMES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     [framed(&[]), framed(&greatest), vec![0xff; 4]].into_iter().chain(lists).collect()
 });
 
-/// The beginnings of frames: one of the greatest length of all, and one of a length that a worker
-/// may send.
+/// Incomplete frames: one that announces the maximum length, and one that announces a length that a
+/// worker may send.
 static UNFINISHED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [32u32 << 20, 4 << 20].map(|length| [&length.to_le_bytes()[..], &vec![0; 2 << 20]].concat())
 });
@@ -294,12 +295,14 @@ fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, target
         let requests = Method::ALL.map(|method| (method, harmful(method, &own, victim)));
         let try_port = async |to: &SocketAddr| {
             let from = &endpoint(&own, 0);
-            // A bulk port has no list of workers, and leaves it to the leader to check them.
+            // A bulk port has no list of workers, so it grants any certificate a node's rights, and
+            // leaves the check to the leader.
             let rights = if to.port() == 2378 { Access::Node } else { rights };
             for (method, requests) in &requests {
                 let is_served = try_requests(from, *to, *method, requests).await;
                 assert!(!is_served || method.access() <= rights, "{to} has served {method:?}");
-                // Any other call is refused at its header, so nothing behind that is read.
+                // Flood only the permitted methods. Any other call is refused at its header, so its
+                // body is never read.
                 if method.access() <= rights && ports[..2].contains(to) {
                     flood(from, *to, *method).await;
                 }
@@ -319,7 +322,7 @@ fn memory_kib(test: &TestCluster, host: &str, field: &str) -> u64 {
     status.split_once(field).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// What an attack must leave as it is.
+/// The state that an attack must leave unchanged.
 struct Witness {
     managers: &'static [&'static str],
     memory_kib: Vec<u64>,

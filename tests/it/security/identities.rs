@@ -39,7 +39,7 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::from_unix(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap())
 }
 
-/// No other manager can be reached.
+/// A connector that can't reach any other manager.
 struct Alone;
 
 #[async_trait]
@@ -239,7 +239,7 @@ mod ci {
             .await;
             assert_eq!(test.shoal("worker1", "ps -q --no-trunc").await, before);
 
-            // The key opens nothing any more once the node is removed, and the node says so.
+            // Once the node is removed, its key grants no access, and the node logs that.
             test.shoal("manager1", "node rm --force worker2").await;
             test.cluster_mut().restart_daemon("worker2").await.unwrap();
             let path = test.cluster().host("worker2").unwrap().log_path();
@@ -268,8 +268,8 @@ mod ci {
                 let host = test.cluster_mut().host_mut(host).unwrap();
                 host.kill_daemon().await.unwrap();
             }
-            // One manager of three can't become leader, so the CA is read from what the copy
-            // of its data has seen committed.
+            // One manager of three can't become leader, so the CA is read from the committed state
+            // in a copy of its data.
             let authority = authority(test, "manager1").await;
             for host in managers {
                 expire(test, host, &authority);

@@ -51,7 +51,7 @@ async fn set_up(test: &mut TestCluster) {
     }
 }
 
-/// Waits until places are reached, and says from where they are not.
+/// Waits until `space` reaches all `places`. `what` describes the check if it fails.
 async fn reaches(what: &str, space: &Space, places: &[SocketAddr]) {
     eventually(what, async || {
         let reached = space.reached(places);
@@ -83,7 +83,7 @@ async fn grown(test: &TestCluster, host: &str, work: impl FnOnce()) -> Growth {
 
 #[test]
 fn root_daemons_of_nodes_that_are_no_peers_are_out_of_reach() {
-    // Without a network or a published port, no node is a peer of another.
+    // Nodes that share no network and publish no port are not mesh peers of each other.
     with_cluster(1, 2, async |test| {
         let id = test.shoal("worker1", "run -d busybox sleep 100000").await;
         let container = Space::of_container(test, "worker1", id.trim());
@@ -130,7 +130,8 @@ fn root_daemons_and_the_mesh_are_out_of_reach_and_forgeries_are_counted() {
         let sent = least * (NODES.len() * DAEMON_PORTS.len()) as u64;
         assert!(grew.of("daemon_port") >= sent, "{}", grew.of("daemon_port"));
 
-        // The mesh's addresses, and with them probes, the tunnel, and whatever else listens there.
+        // The container sends to the mesh addresses, which cover the probes, the tunnel, and
+        // anything else that listens there.
         for node in NODES {
             let grew = grown(test, "manager1", || {
                 for address in mesh[node].all() {
@@ -209,7 +210,7 @@ async fn from_outside(
     }
 }
 
-/// An address more for `eth0`, of a host or of a container on it.
+/// Adds another address to `eth0` of a host, or of a container on it.
 async fn add_address(test: &TestCluster, host: &str, container: Option<&str>, address: IpAddr) {
     let host = test.cluster().host(host).unwrap();
     let netns = container.map(|id| format!("--net={}/run/netns/{id}", host.dir.display()));
@@ -265,9 +266,12 @@ mod ci {
             assert_eq!(a.space.reached(&foreign), []);
             for name in ["b", "tasks.b", "1.b", "c"] {
                 let found = exec(test, "manager1", &a.id, &["nslookup", name]).await;
-                assert!(found.is_err(), "{name}: {found:?}");
+                // `nslookup` exits with 1 if it has run, and the name is unknown.
+                let unknown = found.unwrap_err();
+                assert!(unknown.contains("exited with code 1:"), "{name}: {unknown}");
             }
-            // Without outbound access, a task reaches only its own network, published or not.
+            // A task without outbound access reaches nothing outside of its own network, not even
+            // published ports.
             let beyond: Vec<_> = own
                 .iter()
                 .copied()

@@ -16,7 +16,8 @@ const PASSWORD: &str = "hunter2";
 
 const OBJECTS: &str = script!("read_only.sh", "make_objects");
 
-/// Flags of the daemon with a password, and with the word `sesame` where a reader may see it.
+/// Daemon flags that contain a password, and the marker `sesame` in the places that a read-only
+/// caller may see.
 const DAEMON_FLAGS: [&str; 4] =
     ["--http-proxy", "http://sesame:hunter2@127.0.0.1:1", "--label", "key=sesame"];
 
@@ -67,9 +68,10 @@ fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route()
         let container =
             test.shoal("manager1", "ps -qf label=com.docker.swarm.service.name=web").await;
         let task = test.shoal("manager1", "svc ps -q web").await;
-        // The data, in Base64, the start of its SHA-256, and the place of the fault in `backup`.
+        // Strings that would reveal a secret: its data, plain and in Base64, the start of its
+        // SHA-256, and the position of the error in `backup`.
         let markers = ["sesame", &BASE64_STANDARD.encode("sesame"), "d0c04f4b1951", "line 2"];
-        // These would wait for a registry, or for the end of a container.
+        // Skip the routes that would block on a registry, or until a container exits.
         let waits = |route: &str| {
             ["/distribution/", "/search", "/registry/", "/wait"]
                 .iter()
@@ -87,8 +89,9 @@ fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route()
             }
         }
 
-        // A writer can tell a right guess from a wrong one, and sees the length. The dashboard gets
-        // the same answer to both.
+        // A caller with write access can tell from a plan whether a guess at a secret is right, and
+        // can see the secret's length. The dashboard must get the same answer to a right and a
+        // wrong guess.
         let plan = |guess: &str| {
             let container = r#"{"Image":"busybox","Secrets":[{"SecretName":"web","File":{"Name":"web"}}],"Configs":[{"ConfigName":"web","File":{"Name":"web"}}]}"#;
             format!(
@@ -145,8 +148,8 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         let pid = test.shoal("manager1", "inspect -f {{.State.Pid}} probe").await;
         let pid = pid.trim();
-        // The descriptor leads to the file that the container has, past the directory that guards
-        // it on the host.
+        // The process's descriptor gives access to the container's file, bypassing the directory
+        // that protects it on the host.
         let script = format!(
             "pid={pid} folder={}{steps}",
             socket.parent().unwrap().display(),
@@ -202,7 +205,8 @@ mod ci {
             let guess = r#"GET /events?since=1&until=0s&filters={"event":["exec_start:%20echo%20hunter2"]}"#;
             assert!(has_secret(&request_at(&admin, guess, "").1));
             assert_eq!(request_at(&reader, guess, ""), (200, String::new()));
-            // A right guess must not push another event out of the tail either.
+            // A right guess in an event filter must not be detectable by pushing another event out
+            // of the `tail` either.
             let tail = |guess: &str| {
                 let filters = format!(
                     r#"{{"event":["exec_start:%20{guess}","create"],"container":["web"]}}"#

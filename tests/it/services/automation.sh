@@ -20,8 +20,8 @@ END
     has 'Autoscale.Replicas.Max' shoal stack deploy --plan -c shop.yaml shop
     shoal stack deploy -d -c shop.yaml shop
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    refused '`/data` holds data' create db -l shoal.autoscale=1-3 --mount source=db,target=/data busybox
-    refused 'there is no range' create db -l shoal.autoscale.cpu=50% busybox
+    refused '`/data` stores data' create db -l shoal.autoscale=1-3 --mount source=db,target=/data busybox
+    refused 'no replica range is set' create db -l shoal.autoscale.cpu=50% busybox
     refused 'such as 70%' shoal svc update --autoscale-cpu 0.5 shop_web
     soon is 4 count shop_web
     soon has 'scaled from 2 to 4: CPU is at' events
@@ -97,7 +97,7 @@ follow() {
     publish two
     soon is two version
     soon is completed state web
-    has 'the tag has moved' events
+    has 'the tag points to a new image' events
     publish bad
     soon is rollback_completed state web
     soon has 'was rolled back and is not tried again' shoal svc explain web

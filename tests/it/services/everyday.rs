@@ -3,7 +3,8 @@
 use crate::harness::story::tell;
 use crate::harness::{TestCluster, eventually, with_cluster};
 
-/// Sleeps without ignoring the stop signal: a busybox applet as process 1 would.
+/// A sleep command that stops promptly. It uses SIGKILL, because a busybox applet as process 1
+/// ignores the default stop signal.
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 
 #[test]

@@ -61,7 +61,7 @@ generic_resources() {
     soon eval 'shoal svc explain c | grep "not enough free .gpu. on 1 node"'
     docker service rm b
     soon is one task c sh -c 'echo $DOCKER_RESOURCE_GPU'
-    refused 'one count, or names' dockerd --validate --node-generic-resource a=1 --node-generic-resource a=b
+    refused 'a single count or a list of names' dockerd --validate --node-generic-resource a=1 --node-generic-resource a=b
     docker swarm leave --force; down
 }
 

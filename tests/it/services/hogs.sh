@@ -41,7 +41,7 @@ a_build_gives_way() {
     soon in_task web 'pidof dd'
     mkdir -p greedy modest
     printf 'FROM %s\nRUN for _ in 1 2 3 4; do %s & done; wait\n' $image "$(holding "$1" 8)" >greedy/Dockerfile
-    refused 'its server was full' shoal build greedy
+    refused 'its node ran out of memory' shoal build greedy
     printf 'FROM %s\nRUN %s\n' $image "$(holding 40 1)" >modest/Dockerfile
     shoal build -q modest
     in_task web 'pidof dd'
@@ -53,8 +53,8 @@ a_build_gives_way() {
 a_leak_gives_way() {
     service leak --restart-condition none --limit-memory 900m $image \
         awk 'BEGIN { for (s = "x"; length(s) < 4000000; ) s = s s; for (;;) { kept[n++] = s n; system("sleep 0.02") } }'
-    soon has 'its server was full, not its limit of 900 MiB' status
-    has "the server's memory" explain leak
+    soon has 'its node ran out of memory; its limit of 900 MiB was not reached' status
+    has "the node's memory" explain leak
     lacks --limit-memory explain leak
     database_is_unharmed
     shoal svc rm leak

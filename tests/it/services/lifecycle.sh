@@ -45,7 +45,7 @@ END
     is "$first" containers shop_web
     is shop-web-1 run peer wget -qO- http://shop-web-1/hostname
 
-    soon has 'port 80 takes no connection' shoal svc ps --no-trunc shop_git
+    soon has 'port 80 does not accept connections' shoal svc ps --no-trunc shop_git
     kill -0 $deployment
     run git sh -c 'echo hello >/data/index.html'
     wait $deployment || fail "$(cat said)"
@@ -84,7 +84,7 @@ END
         soon has_other shop_cache "$old"
         soon is_whole
     done
-    refused 'an ended run of a task' docker start "$old"
+    refused "belongs to a task and can't be started a second time" docker start "$old"
     host reboot manager1
     soon is_whole
 

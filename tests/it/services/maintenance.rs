@@ -39,7 +39,7 @@ fn root_a_drained_node_loses_its_tasks_and_takes_new_ones_once_activated() {
         .await;
         assert_eq!(on_worker(test.wait_running("manager1", "web", 2).await), 0);
 
-        // An unknown name fails the command, but does not keep it from the other nodes.
+        // An unknown name fails the command, but the other nodes are still activated.
         assert!(test.refused("manager1", "node activate absent worker1").await.contains("absent"));
         shoal("svc scale -d web=3").await;
         assert_eq!(on_worker(test.wait_running("manager1", "web", 3).await), 1);

@@ -4,7 +4,7 @@ use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
 
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 
-/// Nodes that run a task of a service, as soon as they are these.
+/// Waits until the tasks of a service run on exactly these nodes.
 async fn runs_on(test: &TestCluster, service: &str, nodes: &[&str]) {
     eventually(&format!("`{service}` runs on {nodes:?}"), async || {
         let rows = test.running("manager1", service).await;
@@ -116,7 +116,7 @@ fn root_unhealthy_task_is_replaced_on_its_node_and_history_shows_it() {
         })
         .await;
         test.wait_running("manager1", "web", 1).await;
-        // The task is the same one; its history records the events.
+        // The task id is unchanged, and the task's history records the restart.
         assert_eq!(test.shoal("manager1", task).await, task_before);
         eventually("`svc ps` shows the restart", async || {
             let shown = test.shoal("manager1", "svc ps web --no-trunc").await;
@@ -252,7 +252,8 @@ fn root_leader_can_demote_itself_and_an_expired_token_is_refused() {
         })
         .await;
         assert!(said.contains("promote"), "{said}");
-        // Demoted and promoted again while its daemon is down, it begins with a new place.
+        // A manager that is demoted and promoted again while its daemon is down starts over as a
+        // new Raft member.
         test.shoal(&next, &format!("node promote {leader}")).await;
         let reachable = async |test: &TestCluster, host: &str| {
             eventually("it is a manager", async || {

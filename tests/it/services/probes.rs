@@ -103,7 +103,7 @@ fn root_update_waits_for_readiness_and_only_liveness_restarts() {
         assert_eq!(test.shoal("manager1", "svc exec app.2 env").await.matches("V=1").count(), 1);
         test.shoal("manager1", "svc exec app.1 touch /ready").await;
         shows(test, "app", &["app.1 Running", &unready.replace("app.1", "app.2")]).await;
-        // The health check fails all the time, and has no say.
+        // The health check fails all the time, but must not affect the tasks.
         let errors = test.shoal("manager1", "svc ps app --no-trunc --format {{.Error}}").await;
         assert!(!errors.contains("unhealthy") && !errors.contains("liveness"), "{errors}");
 
@@ -245,8 +245,8 @@ chmod 755 /www/cgi-bin/up; exec httpd -f -p 80 -h /www"#;
 fn root_ready_task_stays_ready_through_a_restart_of_its_daemon() {
     with_cluster(1, 1, async |test| {
         test.allow_slow_restarts().await;
-        // After `/slow` appears the checks never end, so only the daemon's memory can say that the
-        // tasks are ready.
+        // Once `/slow` exists the checks hang, so the tasks can count as ready only if the daemon
+        // remembers their earlier results.
         let script = r#"
             create() { shoal svc create -d --stop-signal KILL --constraint node.role==worker "$@" busybox sleep 600; }
             check='test ! -e /slow || { touch /asked; sleep 600; }'

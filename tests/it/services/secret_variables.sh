@@ -26,7 +26,7 @@ echo first-pw | docker secret create pw -
 printf 'a\0b' | docker secret create binary -
 head -c 70000 /dev/zero | tr '\0' x | docker secret create large -
 refused 'NUL' shoal svc create -d --no-resolve-image --secret-env PW=binary busybox
-refused 'at most 65536 bytes' shoal svc create -d --no-resolve-image --secret-env PW=large busybox
+refused 'limited to 65536 bytes' shoal svc create -d --no-resolve-image --secret-env PW=large busybox
 refused 'secret not found: nope' shoal svc create -d --no-resolve-image --secret-env PW=nope busybox
 refused '--env-rm PW' shoal svc create -d --no-resolve-image --secret-env PW=pw -e PW=plain busybox
 

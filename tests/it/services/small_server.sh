@@ -44,7 +44,7 @@ an_update_gives_way() {
 a_leak_with_a_volume_gives_way() {
     service uploads --mount source=uploads,target=/uploads $image \
         sh -c "seq 16 | while read -r _; do $(holding 30 9999) & sleep 0.7; done; sleep 9999"
-    soon has 'its server was full' explain uploads
+    soon has 'its node ran out of memory' explain uploads
     shoal svc rm uploads
     database_is_unharmed
 }
@@ -55,7 +55,7 @@ a_full_tmpfs_gives_way() {
     soon in_task neighbour 'pidof dd'
     service files --restart-condition none --mount type=tmpfs,target=/files $image \
         sh -c 'head -c 200000000 /dev/zero >/files/all; while head -c 2000000 /dev/zero >>/files/all; do sleep 0.1; done'
-    soon has 'its server was full' explain files
+    soon has 'its node ran out of memory' explain files
     in_task neighbour 'pidof dd'
     shoal svc rm files neighbour
     database_is_unharmed
@@ -67,8 +67,8 @@ forks_leave_processes_to_others() {
     soon has 'could not start a process or a thread: its limit was reached' events
     is 700 of_server without-data/pids.max
     shoal svc update -d --replicas 3 forks
-    soon has 'it left no processes to others' events
-    soon has 'it took the last processes' shoal svc ps --no-trunc forks
+    soon has "it was exhausting the node's process limit" events
+    soon has 'it exhausted the process and thread limit' shoal svc ps --no-trunc forks
     shoal run --rm $image sh -c 'seq 50 | while read -r _; do sleep 99 & done'
     database_is_unharmed
     shoal svc rm forks

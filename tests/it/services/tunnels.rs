@@ -194,7 +194,7 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
     });
 }
 
-/// Answers in place of a worker's daemon.
+/// A malicious handler that answers in place of a worker's daemon.
 struct Hostile;
 
 #[async_trait]
@@ -229,7 +229,8 @@ impl RpcHandler for Hostile {
     }
 }
 
-/// A link out of the destination, and a file behind it.
+/// Returns an archive with a link that points outside of the destination, and a file whose path
+/// goes through that link.
 fn escaping_archive() -> Vec<u8> {
     let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
     header.set_size(0);

@@ -20,7 +20,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Errors that report an injected fault. A kill can also hit netd while it starts or answers.
 const EXPECTED_ERRORS: [&str; 3] =
-    ["shim is gone", "failed to restart netd", "netd exited before it answered"];
+    ["shim is gone", "failed to restart netd", "netd exited before it responded"];
 
 /// Waits for a condition that is expensive to check.
 pub(super) async fn patiently<T>(
@@ -88,7 +88,8 @@ async fn services(test: &TestCluster, tasks: &[Value]) -> Result<(), String> {
         let name = text(&service["Spec"]["Name"]);
         let update = text(&service["UpdateStatus"]["State"]);
         if update == "paused" {
-            // A fault hit a new task, and the update rightly waits for its user.
+            // The update has correctly paused because a fault hit a new task. Resume it, as a user
+            // would.
             let resumed = test.try_shoal("manager1", &format!("svc update -d {name}")).await;
             resumed.map_err(|error| error.to_string())?;
         }
@@ -157,7 +158,8 @@ async fn container_log(host: &Host, container: &Value) -> Result<(), String> {
     same(&format!("log of {id}"), Some(log.as_str()), ledger.rfind("start").map(|at| &ledger[at..]))
 }
 
-/// Every acknowledged write is there. Only getting an answer is retried.
+/// Checks that every acknowledged write is present. Only failed requests are retried, not missing
+/// writes.
 pub(super) async fn writes(test: &TestCluster, writers: &Writers) {
     for manager in managers(test) {
         let services =
@@ -207,7 +209,7 @@ fn ledger_dirs(test: &TestCluster, service: &str) -> Vec<PathBuf> {
     dirs.filter(|dir| dir.is_dir()).collect()
 }
 
-/// The tasks, without the rows that stand for their crashed containers.
+/// Returns the tasks, without the extra rows that represent their crashed containers.
 pub(super) async fn real_tasks(host: &Host) -> Result<Vec<Value>, String> {
     let mut rows = list(host, "/tasks").await?;
     rows.retain(|row| row["Shoal"]["TaskID"].is_null());

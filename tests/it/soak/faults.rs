@@ -50,11 +50,11 @@ const FAULTS: [Fault; 10] = [
     Fault::KillAll(Role::Program),
 ];
 
-/// Faults that cost a leader its office.
+/// Faults that force the election of a new leader.
 const LEADER_FAULTS: [Fault; 4] =
     [Fault::Cut, Fault::PowerOff, Fault::Freeze(&[Role::Daemon]), Fault::KillDaemon];
 
-/// After this many rounds against the store, each kind of them has happened.
+/// The number of rounds of faults against the store after which every kind has occurred.
 pub(super) const STORE_ROUNDS: usize = 8;
 
 /// Injects faults round by round.
@@ -107,7 +107,7 @@ impl Faults<'_> {
         heal(test).await;
     }
 
-    /// Fails unless the other managers elect a new leader.
+    /// Injects `fault` into the leader, and checks that the other managers elect a new one.
     async fn depose_the_leader(&mut self, test: &mut TestCluster, fault: Fault) {
         let old = patiently("there is a leader", async || leader(&hosts(test)[0]).await).await;
         self.inject(test, &old, fault).await;
@@ -123,7 +123,7 @@ impl Faults<'_> {
 
     /// All managers lose their power at once, so a write survives only if it was synced.
     async fn black_out(&mut self, test: &mut TestCluster) {
-        // The hosts go off one by one, so all daemons are stopped first.
+        // Freeze all daemons first, because the hosts can only be powered off one by one.
         let daemons = managers(test).flat_map(|host| processes(host, &[Role::Daemon]));
         signal(&daemons.collect::<Vec<_>>(), Signal::SIGSTOP);
         for name in managers(test).map(|host| host.name.clone()).collect::<Vec<_>>() {
@@ -230,8 +230,8 @@ impl Faults<'_> {
     }
 }
 
-/// A shim can't fence while it is paused or waits for its disk. Such a fault therefore begins only
-/// when every node has its whole fence timeout ahead of it.
+/// Waits until all nodes are ready. A shim can't fence while it is paused or blocked on its disk,
+/// so such a fault may begin only when every node has its whole fence timeout left.
 async fn all_are_heard(test: &TestCluster) {
     patiently("all nodes are ready", async || {
         let nodes = list(&hosts(test)[0], "/nodes").await?;
@@ -248,7 +248,7 @@ async fn leader(host: &Host) -> Result<String, String> {
     leader.map(|node| text(&node["Description"]["Hostname"])).ok_or_else(|| format!("{nodes:?}"))
 }
 
-/// The threads spin until the result is dropped.
+/// Starts threads that use CPU time until the result is dropped.
 fn busy_threads() -> Arc<()> {
     let running = Arc::new(());
     for _ in 0..BUSY_THREADS {

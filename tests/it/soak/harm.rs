@@ -1,4 +1,4 @@
-//! The rule that healthy work is never ended.
+//! Checks the invariant that healthy containers are never stopped without a reason.
 //!
 //! A container may end only if a fault hit it, if it is fenced, if its task was replaced on another
 //! node, or if a user ended it. Containers are found through their processes, because a daemon may
@@ -33,7 +33,7 @@ impl Witness {
         self.seen.extend(running(test));
     }
 
-    /// A fault is about to kill these processes.
+    /// Records that a fault is about to kill these processes.
     pub(super) fn hit(&mut self, pids: &[Pid]) {
         self.hit.extend(pids.iter().filter_map(|&pid| container_of(pid)));
     }
@@ -74,7 +74,8 @@ impl Witness {
         }
         let task_id = &labels["com.docker.swarm.task.id"];
         let Some(task) = tasks.iter().find(|task| task["ID"] == *task_id) else {
-            // Scaling down deletes the records of a slot. The history of the others is unlimited.
+            // Only scaling down explains a missing task, because it deletes a slot's records. The
+            // history of the remaining slots is unlimited.
             return self.scaled;
         };
         tasks.iter().any(|other| {

@@ -121,7 +121,7 @@ fn number_from(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap())
 }
 
-/// Repeats a command through an election.
+/// Retries a command until it succeeds, so that it survives an election.
 async fn insist(test: &TestCluster, line: &str) {
     eventually(line, async || test.try_shoal("manager1", line).await.map_err(|e| e.to_string()))
         .await;
@@ -143,7 +143,7 @@ fn managers(test: &TestCluster) -> impl Iterator<Item = &Host> {
     hosts(test).iter().filter(|host| host.name.starts_with("manager"))
 }
 
-/// A directory that outlives a failed run.
+/// A directory for the run's records, which is kept if the run fails.
 struct Journal {
     dir: PathBuf,
 }
@@ -156,7 +156,7 @@ impl Journal {
         Self { dir }
     }
 
-    /// Lines carry the time of day in UTC, as the daemons' logs do.
+    /// Adds a line to the journal. Lines carry the time of day in UTC, as the daemons' logs do.
     fn note(&self, text: &str) {
         let now = Timestamp::from_unix(SystemTime::UNIX_EPOCH.elapsed().unwrap());
         let line = format!("{} {text}", now.format("%T%.3f"));

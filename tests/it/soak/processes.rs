@@ -25,7 +25,8 @@ pub(super) fn signal(pids: &[Pid], signal: Signal) {
     }
 }
 
-/// Only processes of this host: they name its directory, or are in its control groups.
+/// Returns this host's processes with the given roles. A process belongs to the host if it names
+/// the host's directory, or is in its cgroups.
 pub(super) fn processes(host: &Host, roles: &[Role]) -> Vec<Pid> {
     let dir = format!("{}/", host.dir.display());
     let cgroup = format!("{}/", host.cgroup_parent);
@@ -47,7 +48,8 @@ pub(super) fn processes(host: &Host, roles: &[Role]) -> Vec<Pid> {
         .collect()
 }
 
-/// The container of a shim, whose arguments name it, or of a program, whose control group does.
+/// Returns the id of a process's container: from the arguments for a shim, and from the cgroup for
+/// a container's program.
 pub(super) fn container_of(pid: Pid) -> Option<String> {
     let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let text = read("cgroup") + &read("cmdline");

@@ -68,7 +68,7 @@ impl Writers {
             };
             let ledgers = async {
                 while !wanted.is_closed() {
-                    // A write may fail during a fault.
+                    // Ignore errors, because a write may fail during a fault.
                     drop(
                         self.ledgers
                             .write(&entry_points[self.ledgers.sent % entry_points.len()])

@@ -92,7 +92,7 @@ token=$(on 1 curl -sf -X POST --unix-socket /run/shoal/shoal.sock 'http://shoal/
 on 2 shoal leave
 on 2 shoal join --token "$token" 10.98.0.1
 on 2 shoal leave
-refuses 'it is used up' on 2 shoal join --token "$token" 10.98.0.1
+refuses 'it has already been used' on 2 shoal join --token "$token" 10.98.0.1
 
 # A node whose daemon has just stopped still counts as alive, but will never report the end of its tasks.
 shoal node ls --quiet --filter role=worker | while read -r id; do shoal node rm "$id" </dev/null; done

@@ -67,18 +67,18 @@ filter 'meta l4proto udp drop'
 says 'instead of .m1.' shoal service ls
 
 on 1 shoal leave --force
-says 'instead of .m1. .*: it is in no cluster' shoal service ls
+says 'instead of .m1. .*: it is not part of a cluster' shoal service ls
 refuses 'points to a cluster that has other managers' shoal machine init root@m1
 
 # Neither a read nor a change goes to another cluster at the same address.
 on 1 nft delete table inet cut
 on 1 shoal init
-echo x | says 'a manager of another cluster' shoal secret create ours -
+echo x | says 'a manager of a different cluster' shoal secret create ours -
 is '' on 1 shoal secret ls --quiet
 says ours on 2 shoal secret ls
 on 1 shoal volume create theirs
-refuses 'a manager of another cluster' shoal volume rm theirs
-says 'a manager of another cluster' shoal ps
+refuses 'a manager of a different cluster' shoal volume rm theirs
+says 'a manager of a different cluster' shoal ps
 is theirs on 1 shoal volume ls --quiet --filter name=theirs
 
 # A manager's word makes no host known, whatever the user's settings of ssh allow. Another $HOME shares no login.

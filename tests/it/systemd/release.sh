@@ -84,9 +84,9 @@ init_refuses() {
     is '' on 1 find /usr/local/bin -name 'shoal*'
     test ! -e "$XDG_CACHE_HOME"
 }
-init_refuses "downloads nothing.*cargo xtask install $own"
+init_refuses "can.t download the binary.*cargo xtask install $own"
 give_origin "$LAB/laptop/shoal"
-init_refuses 'does not have the checksum that was signed'
+init_refuses 'does not match the signed checksum'
 
 # A forger also makes checksums, and signs them with a key of their own, or not at all.
 replace SHA256SUMS <(cd "$site" && sha256sum "$name.tar.gz")

@@ -27,7 +27,7 @@ eventually has_state m2 down
 
 refuses 'volume kept .* is restored from the backup' shoal machine replace m2 root@m2
 for text in 'volume bare .* IS LOST' --node-is-off --force; do grep -q -- "$text" <<<"$output"; done
-refuses 'no usable copy and no backup' shoal machine replace --node-is-off m2 root@m2
+refuses 'no usable standby copy and no backup' shoal machine replace --node-is-off m2 root@m2
 replace() { shoal machine replace --node-is-off --force m2 root@m2; }
 refuses 'has a new host key' replace
 is_clean 2

@@ -1,5 +1,5 @@
-//! Shims, records and requests that this version does not understand. None of them costs a
-//! container its life.
+//! Shims, records and requests that this version does not understand. None of them may cause a
+//! container to be killed.
 
 use crate::daemon::damage::rewrite;
 use crate::harness::{SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts};

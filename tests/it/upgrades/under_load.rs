@@ -241,8 +241,8 @@ impl<'a> Run<'a> {
         tokio::join!(replace, write);
     }
 
-    /// Shows that the mixed cluster schedules, and leaves a shim of this version for the later
-    /// ones.
+    /// Starts a task on node `name`. This shows that a mixed-version cluster can schedule, and
+    /// leaves a shim of the current version for later versions to handle.
     async fn add_task_on(&self, name: &str) {
         let service = format!("step-{}", self.step);
         let line = format!(
@@ -323,7 +323,7 @@ async fn processes(test: &TestCluster, name: &str) -> BTreeSet<String> {
     shown.lines().map(str::to_owned).chain([netd]).collect()
 }
 
-/// Asks for a service with the next version's setting, and returns the answer.
+/// Requests a service with a setting that only the next version has, and returns the response.
 async fn create_owned(test: &TestCluster, name: &str) -> String {
     create(
         &test.cluster().host(name).unwrap().socket(),

@@ -31,7 +31,7 @@ put_back manager1
 soon is 1/1 replicas db
 soon is db:warning flagged backups_unknown
 has "$forgotten" shoal volume backup db
-has 'does not remember' shoal swarm backup
+has 'has no record of' shoal swarm backup
 is '2 2' counts
 soon is 'cluster:warning db:warning' flagged backups_unknown
 refused "shoal volume restore db --snapshot $forgotten" shoal status
@@ -53,8 +53,8 @@ soon is cluster:warning on drill flagged cluster_restored
 on drill shoal volume restore --all --from "$PWD/volumes"
 has 'may be a recovery drill' on drill shoal volume backup db
 soon is '2 2' counts
-refused 'may have been a drill' shoal volume restore db --prefer newest
-refused 'may have been a drill' "${restore[@]}" --dry-run
+refused 'may have been a restore test' shoal volume restore db --prefer newest
+refused 'may have been a restore test' "${restore[@]}" --dry-run
 
 # Deleted snapshots are missed until they are back.
 for name in volumes cluster; do mv $name/snapshots $name.snapshots && mkdir $name/snapshots; done

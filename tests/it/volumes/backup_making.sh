@@ -137,7 +137,7 @@ snapshots() {
     "$SHOAL" playground enter --init-pid "$init_pid" -- timeout 80 sh -c "exec 3<\$(echo $stills/*/file); while [ -n \"\$(ls $stills)\" ]; do sleep 0.05; done; sleep 0.3" 8>&- 9<&- &
     soon inside manager1 sh -c "ls -l /proc/[0-9]*/fd/3 | grep -q $stills"
     shoal svc exec db sh -c "$rewrite" 400000
-    has 'was cancelled, because its tasks need' volume one '{{.FailedBackup.Reason}}'
+    has "was cancelled, because the backup's snapshot uses" volume one '{{.FailedBackup.Reason}}'
     is '' inside manager1 ls "$stills"
 }
 
@@ -235,7 +235,7 @@ EOF
 
     # The last good backup stays while the later ones are too small.
     echo dropped >"$dir/table"
-    has 'has collapsed' shoal volume backup shop_data --before '' --after ''
+    has 'has shrunk' shoal volume backup shop_data --before '' --after ''
     soon is shop_data:warning flagged backup_too_small
     rm "$dir/table"
     has 'is empty' shoal volume backup shop_data

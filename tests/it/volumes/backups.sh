@@ -167,7 +167,7 @@ damage() {
     local dir first pack before
     dir=$(data worker1 db)
     head -c 3M /dev/urandom >"$dir/noise"
-    refused 'lies inside' shoal volume backup db --to "$dir/repository"
+    refused 'is inside' shoal volume backup db --to "$dir/repository"
     refused 'exit code 3: why' shoal volume backup db --to "$PWD/repository" --before 'echo why; exit 3' --after 'touch /data/after'
     rm "$dir/after"
     has 'No task was paused' shoal volume backup db --before '' --after '' --max-pause 0
@@ -195,8 +195,8 @@ HOSTILE
     is ours cat "$(data worker1 jailed)/reached" victim
 
     restic -r repository backup --time '2099-01-01 00:00:00' --tag "volume-id=$(volume db '{{.ID}}')" victim
-    has 'does not remember' shoal volume backup db --keep-last 1 --keep-all-for 0
-    has 'from the future' shoal volume backup db --accept
+    has 'has no record of' shoal volume backup db --keep-last 1 --keep-all-for 0
+    has 'timestamp in the future' shoal volume backup db --accept
     restic -r repository forget --path "$PWD/victim" latest
     shoal volume backup db
 

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # What the specs of services do to volumes: second writers, and protection that outlives a spec.
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 . "$(dirname "$0")/../harness/story.sh"
 
 deploy() { shoal stack deploy --resolve-image never "$@"; }
@@ -42,10 +43,10 @@ renaming() {
     # Docker's client sends each service separately, so the leader can't tell this from sharing. Its `stack deploy` prints no
     # warning about a new service, and its `service create` does.
     docker_deploy -c db.yaml shop
-    has '`more` is a second writer of volume `shop_data`, beside `shop_db` and `shop_postgres`' \
+    has '`more` is a second writer of volume `shop_data`, in addition to `shop_db` and `shop_postgres`' \
         create more --mount source=shop_data,target=/data busybox sleep 999
     shoal svc rm more
-    soon has 'service `shop_db` is a second writer of volume `shop_data`, beside `shop_postgres`' shoal status
+    soon has 'service `shop_db` is a second writer of volume `shop_data`, in addition to `shop_postgres`' shoal status
     soon is 1/1 replicas shop_db
     refused 'the services `shop_' shoal volume update --one-writer shop_data
     shoal svc rm shop_db
@@ -118,7 +119,7 @@ one_writer() {
     soon is 1/1 replicas new
     within old touch /tmp/fail
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    soon has 'may have only one writer, and that is `new.1`' shoal svc explain old
+    soon has 'may have only one writer, and `new.1` is already its writer' shoal svc explain old
     update --label-add shoal.volume.uploads.one-writer=false new
     soon is rollback_completed state old
 }
@@ -182,9 +183,9 @@ protection() {
     stays "$all"
 
     shop db "x-backup: {to: $PWD/repository, secret: shop_backup, keep_last: 9}" "$copies, failover_within: off}" 'x-one-writer: false'
-    has 'turns off: automatic failover, the single-writer limit' deploy -c db.yaml shop
+    has 'turns off these settings of volume `shop_data`: automatic failover, the single-writer limit' deploy -c db.yaml shop
     soon is '@yearly 9 copies apart' settings
-    has 'turns off: backups' update --label-add shoal.volume.shop_data.backup.to=off shop_db
+    has 'turns off these settings of volume `shop_data`: backups' update --label-add shoal.volume.shop_data.backup.to=off shop_db
     soon is 'copies apart' settings
     shop db 'x-copies: off'
     deploy -c db.yaml shop

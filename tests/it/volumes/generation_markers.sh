@@ -138,7 +138,7 @@ adopted() {
     chown 70:71 docker/db/_data
     refused --node shoal volume adopt db --from "$PWD/docker/db/_data"
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    refused 'its files are in `_data`' shoal volume adopt db --node worker1 --from "$PWD/docker/db"
+    refused 'files are in its subdirectory `_data`' shoal volume adopt db --node worker1 --from "$PWD/docker/db"
     refused 'is empty' shoal volume adopt db --node worker1 --from "$PWD/empty"
     refused 'does not exist' shoal volume adopt db --node worker1 --from nothing
     shoal volume adopt db --node worker1 --from "$PWD/docker/db/_data"

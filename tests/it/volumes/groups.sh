@@ -38,7 +38,7 @@ old=$(volume data '{{.Node}}')
 # Armed is shown only once the failover would really be made.
 for name in data wal; do shoal volume update -d $name --copies 1 --copy-every 500ms --size 128m --failover-within 10m; done
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-soon has 'volume `dumps` has no copies' volume data '{{.FailoverObstacle}}'
+soon has 'volume `dumps` has no standby copies' volume data '{{.FailoverObstacle}}'
 is false volume data '{{.FailoverArmed}}'
 soon has_condition failover_not_armed
 soon has_condition copies_split
@@ -76,7 +76,7 @@ soon has 'wal.aside-2' shoal volume ls --cluster
 soon has 'data.aside-2' shoal volume ls --cluster
 shoal volume acknowledge data
 soon lacks_condition writes_set_aside
-has 'wal: it is moved too' shoal volume adopt data --from data.aside-2
+has 'wal: this volume is moved too' shoal volume adopt data --from data.aside-2
 soon is $((runs + 2)) lines cat out/found
 read -r node _ _ _ rows < <(tail -1 out/found)
 [ "$node" = "$old" ] && [ "$rows" -ge "$last" ] || { cat out/found >&2; false; }

@@ -40,7 +40,7 @@ refusals() {
     refused 'binds `/srv/shpo`, which does not exist' deploy
     write_shop /srv/shop/db:/data
     sed -i 's/^  db:/  renamed:/' compose.yaml
-    refused 'would write the path `/srv/shop/db` beside `shop_db`' deploy
+    refused 'would write the path `/srv/shop/db` at the same time as `shop_db`' deploy
     write_shop /srv/shop/db:/data
     echo "  big: {$idle, mem_reservation: 900g}" >>compose.yaml
     refused 'does not fit' deploy --plan
@@ -67,7 +67,7 @@ going_over() {
     refused 'is not the same on `worker1`, `worker2`' deploy -p stranger -c stranger.yaml
     deploy
     is row on "$first" within old_db ls /data
-    refused 'the data of its binds' docker stack deploy --resolve-image never -c compose.yaml old
+    refused 'data of its bind mounts' docker stack deploy --resolve-image never -c compose.yaml old
 
     # A named volume takes the place of the bind only with its data, even after the stack was removed.
     local adoption="volume adopt --node $first --from /srv/old old_named"

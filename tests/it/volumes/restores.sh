@@ -115,7 +115,7 @@ groups() {
     settled data wal
     mark later data wal
     refused --force shoal volume restore wal --only
-    has 'a task writes it together' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' -H 'Content-Type: application/json' \
+    has 'a task also writes to' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' -H 'Content-Type: application/json' \
         -d "{\"ID\": \"$stranger\", \"Kind\": \"restore\", \"Backup\": {\"From\": \"$PWD/other\", \"Volume\": \"wal\", \"Snapshot\": \"a\"}}" \
         http://shoal/shoal/v1/volumes/wal/operation
     shoal volume restore wal --only --force
@@ -207,7 +207,7 @@ STACK
     forge old plain $stranger
     forge old half $stranger --tag with=rest
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    refused 'writes it together with `rest`' shoal volume restore --all --from "$RESTIC_REPOSITORY"
+    refused 'also writes to `rest`' shoal volume restore --all --from "$RESTIC_REPOSITORY"
     is 'newest newest old' marks shop_data shop_wal plain
     shoal volume restore --all --from "$RESTIC_REPOSITORY" --force
     is old marks half
@@ -252,7 +252,7 @@ STACK
     shoal save -o busybox.tar busybox
 
     lose_all
-    refused "The last is snapshot $good" deploy
+    refused "The latest is snapshot $good" deploy
     RESTIC_PASSWORD=other refused 'wrong password' deploy --plan
     RESTIC_REPOSITORY=$PWD/typo refused 'has no backups' deploy --restore
     RESTIC_REPOSITORY=s3:http://127.0.0.1:1/shop has 'it is not known whether' deploy --plan
@@ -271,7 +271,7 @@ STACK
 
     # The cluster goes on without the client, and the command can be repeated.
     lose_all
-    refused 'must name the right one' deploy
+    refused 'specify the right backup' deploy
     has 'Volume `shop_wal` gets snapshot' deploy --restore="$good" --detach
     deploy --restore="$good"
     is 'orders orders' shoal svc exec shop_db cat /data/mark /wal/mark

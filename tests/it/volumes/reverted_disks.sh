@@ -80,7 +80,7 @@ swap_snapshots
 put_back worker1
 soon is 'true true' both '{{.InDoubt}}'
 no_match three out/found
-has 'wal: it is moved too' shoal volume adopt data
+has 'wal: this volume is moved too' shoal volume adopt data
 serves three
 write five
 set_aside manager1 data.aside-3 four
@@ -108,6 +108,6 @@ soon has 'data.aside-0 wal.aside-0' status
 docker node update --availability active worker1
 shoal volume adopt data --from data.aside-0
 is eight inside worker1 cat "$HOSTS/worker1/data/volumes/data/_data/word"
-has 'retained a standby copy' status
+has 'kept a standby copy' status
 on worker1 shoal volume rm wal.aside-0
-soon lacks 'retained a standby copy' status
+soon lacks 'kept a standby copy' status

@@ -26,7 +26,7 @@ moves() {
 
     # A mark without storage behind it would scatter the data over the nodes' disks.
     create lost --mount src=plain,dst=/data,volume-label=shoal.shared=true busybox sleep 999
-    soon has 'is not that storage' docker service ps --no-trunc lost
+    soon has 'does not refer to the shared storage' docker service ps --no-trunc lost
     refused one-writer create bad --mount src=plain,dst=/data,volume-label=shoal.shared=yes busybox true
 }
 

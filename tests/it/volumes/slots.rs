@@ -163,7 +163,7 @@ mod ci {
             .await;
             test.shoal("manager1", "svc scale db=1").await;
 
-            // The managers' record can be corrected by hand, too.
+            // The managers' record of the volume's location can also be removed by hand.
             test.shoal("manager1", "svc scale db=0").await;
             eventually("they forget it when told to", async || {
                 let name = if home == "worker1" { "worker2" } else { "worker1" };

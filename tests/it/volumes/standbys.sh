@@ -114,7 +114,7 @@ by_hand() {
     # Data that is removed by mistake is never shown as well, and its copy brings it back.
     docker service rm db
     soon on "$standby" docker volume rm data
-    soon has 'does not have its data' volume '{{.Problem}}'
+    soon has "does not have the volume's data: use" volume '{{.Problem}}'
     shoal volume failover data
     is kept on "$old" docker run --rm --network none -v data:/data:ro busybox cat /data/file
 }
@@ -140,7 +140,7 @@ machine_rm() {
     copied
     power_off "$(holder)"
     soon is_down "$(holder)"
-    refused 'may be all that is left' shoal machine rm "$standby"
+    refused 'may be its only remaining data' shoal machine rm "$standby"
     local old
     old=$(holder)
     shoal volume failover data --node-is-off
@@ -251,7 +251,7 @@ rotten_volume() {
     flip_needle "$(data_root "$holder")/volumes/data/btrfs.img"
     host reboot "$holder"
     shoal volume update -d data --copies 1 --size 32m
-    soon has "the volume itself has files that can't be read" problems
+    soon has "the volume itself has unreadable files" problems
 }
 
 cut_cable() {
@@ -429,7 +429,7 @@ full_disk() {
     [ "$holder" != $other ] || other=worker2
     host shrink $other
     shoal volume update -d data --copies 1 --copy-every 200ms --size 128m
-    soon has 'the disk can spare' problems
+    soon has 'MiB of disk space is available' problems
     soon is '' inside $other find "$(data_root $other)/copies" -name btrfs.img
     is $other volume '{{range .Copies}}{{if not .AsOf}}{{.Node}}{{end}}{{end}}'
     soon is 1/1 replicas db
@@ -462,7 +462,7 @@ native() {
     shoal volume update data --copies 2 --copy-every 200ms
     is 1 lines runs 1
     in_task btrfs subvolume create /data/inner
-    soon has 'subvolumes inside' problems
+    soon has 'nested subvolumes' problems
     in_task rmdir /data/inner
     settle
 
@@ -517,7 +517,7 @@ device Permission denied
 steal cannot open
 rename Device or resource busy
 overwrite Read-only file system
-misnamed did not contain it
+misnamed did not contain the complete snapshot
 cut btrfs send\` failed
 flood nearly full
 END

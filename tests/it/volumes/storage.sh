@@ -58,7 +58,7 @@ growth() {
     # Both images are now smaller than the size needs, as those of 0.1.0 are.
     for node in $holder $standby; do inside "$node" fallocate -l 58g "$HOSTS/$node"/data/ballast; done
     shoal volume update -d data --size 128m
-    soon has "its image on \`$holder\` must grow by 240 MiB" conditions
+    soon has "its disk image on \`$holder\` must grow by 240 MiB" conditions
     local copied
     # shellcheck disable=SC2034 # A command that is given to `eval` reads it.
     copied=$(volume data '{{range .Copies}}{{.AsOf}}{{end}}')
@@ -66,7 +66,7 @@ growth() {
     soon eval '[ "$(volume data "{{range .Copies}}{{.AsOf}}{{end}}")" != $copied ]'
     host clear "$holder"
     soon is '576 296' sizes
-    soon has "its image on \`$standby\` must grow by 280 MiB" conditions
+    soon has "its disk image on \`$standby\` must grow by 280 MiB" conditions
     host clear "$standby"
     soon is '576 576' sizes
     soon eval '! (has "low on space" conditions)'
@@ -94,7 +94,7 @@ END
 
     refused 'add --snapshots' shoal volume update shop_wal --size 16m
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    refused 'may hold (`--size`)' shoal volume update shop_wal --snapshots
+    refused 'maximum size with `--size`' shoal volume update shop_wal --snapshots
     shoal volume update shop_wal --copies 1 --size 16m
     has 'keeps its snapshots' shoal volume update shop_wal --copies 0
     soon is 1/1 replicas shop_db

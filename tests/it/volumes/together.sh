@@ -35,7 +35,7 @@ END
     refused '`x-one-writer: false`' docker service scale -d shop_db=2
     refused 'would write the path `/srv/scans`' shoal svc scale shop_scan=2
     echo "services: {scan: {$idle, volumes: [{type: bind, source: /srv/scans/, target: /scans}]}}" >second.yaml
-    refused 'beside `shop_scan`' shoal stack deploy --resolve-image never -c second.yaml second
+    refused 'in addition to `shop_scan`' shoal stack deploy --resolve-image never -c second.yaml second
     sed -i 's|target: /scans|&, x-one-writer: false|' second.yaml
     shoal stack deploy --plan --resolve-image never -c second.yaml second
     refused "can't run them all" update --constraint-add node.role==manager shop_db
@@ -58,7 +58,7 @@ END
     [ "$from" = manager1 ] || to=manager1
     is "$from $from $from" running site Node
     shoal svc exec site_db sh -c 'echo order >/rows/1'
-    refused 'with volume `site_run`' shoal volume move site_keys $to
+    refused 'same node as volume `site_run`' shoal volume move site_keys $to
     sed -i 's|, "run:/run"||' compose.yaml
     deploy
     shoal node drain --move-volumes "$from"

@@ -60,7 +60,7 @@ shoal node activate manager1
 soon is 'kept kept' shoal svc exec shop_db cat /data/file /wal/file
 
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-refused 'together with `shop_data`' shoal volume reset shop_wal
+refused 'also writes to `shop_data`' shoal volume reset shop_wal
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has '`shop_wal.aside-2`' shoal volume reset --force shop_wal
 is 1/1 replicas shop_db
@@ -77,6 +77,6 @@ has 'secret shop_backup stays' cat said
 no_match 'Removing secret' said
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
 refused 'shoal volume backup shop_data --off' shoal volume backup shop_data
-soon has 'no service uses it any more' eval 'shoal status || true'
+soon has 'no service uses the volume any more' eval 'shoal status || true'
 shoal volume prune -af
 is kept cat "$(shoal volume inspect -f '{{.Mountpoint}}' shop_wal.aside-2)/file"

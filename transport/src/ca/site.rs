@@ -42,15 +42,15 @@ const CHAIN_BYTES_MAX: usize = 32 << 10;
 /// Why a site's certificate can't be used. No message quotes a key.
 #[derive(Debug, thiserror::Error)]
 pub enum SiteError {
-    #[error("it has no certificate in PEM")]
+    #[error("it contains no certificate in PEM format")]
     NoCertificate,
-    #[error("it has no private key in PEM, or only an encrypted one")]
+    #[error("it contains no private key in PEM format, or only an encrypted one")]
     NoKey,
     #[error("its chain is larger than {CHAIN_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("its first certificate names no host (Subject Alternative Name)")]
+    #[error("its first certificate has no host name (Subject Alternative Name)")]
     NoNames,
-    #[error("its key does not belong to its first certificate, or is of a kind that TLS can't use")]
+    #[error("its key does not match its first certificate, or is of a type that TLS can't use")]
     WrongKey,
     #[error("{0}")]
     Encoding(#[from] X509Error),
@@ -175,7 +175,8 @@ pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509E
     let name = x509::name(&[(CN, "Shoal local authority"), (O, &cluster_id.to_string())])?;
     let subtree = |base| GeneralSubtree { base, minimum: 0, maximum: None };
     let permitted = PRIVATE_DOMAINS.iter().map(|domain| dns_name(domain).map(subtree));
-    // An address and a mask of zeros stand for all of IPv4, and for all of IPv6.
+    // Exclude all IP addresses: an address and a mask of zeros match all of IPv4 (8 bytes) and all
+    // of IPv6 (32 bytes).
     let excluded = [8, 32]
         .map(|bytes| OctetString::new(vec![0; bytes]).map(GeneralName::IpAddress).map(subtree));
     let extensions = vec![

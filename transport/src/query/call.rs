@@ -92,13 +92,16 @@ pub(super) fn checked<Q: NodeQuery>(
 pub(super) fn broken(err: &StreamError) -> RpcError {
     match err {
         StreamError::Refused(Refused::UnknownMethod) => {
-            unavailable("its version of Shoal is too old for this: upgrade the node")
+            unavailable("the node's version of Shoal is too old for this request: upgrade the node")
         }
         StreamError::Refused(Refused::Access) => unavailable(
-            "it does not know this node as a manager: after a restart, try again in a moment",
+            "the remote node does not recognize this node as a manager; if either has just \
+             restarted, try again in a moment",
         ),
-        StreamError::Lost(_) => unavailable("its answer was cut off: the connection was lost"),
-        _ => unavailable(format!("its answer was cut off: {}", chain(err))),
+        StreamError::Lost(_) => {
+            unavailable("the node's response was cut off: the connection was lost")
+        }
+        _ => unavailable(format!("the node's response was cut off: {}", chain(err))),
     }
 }
 

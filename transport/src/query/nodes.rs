@@ -133,7 +133,7 @@ impl Nodes {
         within(deadline, opening).await
     }
 
-    /// The node, unless it is this one.
+    /// Returns `node` if it is another node, or `None` if it is this node.
     fn other(&self, node: Option<NodeId>) -> Option<NodeId> {
         node.filter(|id| Some(*id) != self.own_id)
     }
@@ -226,7 +226,7 @@ async fn connect(
     method: Method,
 ) -> Result<RpcStream, RpcError> {
     let opened = connector.open(addr, expect, method).await;
-    opened.map_err(|err| unavailable(format!("it does not answer: {}", chain(&err))))
+    opened.map_err(|err| unavailable(format!("the node does not respond: {}", chain(&err))))
 }
 
 /// Sends the query and receives the response. The outer error is a failure of the call, and the
@@ -245,7 +245,7 @@ async fn within<T>(
     work: impl Future<Output = Result<T, RpcError>>,
 ) -> Result<T, RpcError> {
     let Some(deadline) = deadline else { return work.await };
-    let late = |_| unavailable(format!("it does not answer within {} s", deadline.as_secs()));
+    let late = |_| unavailable(format!("the node did not respond within {} s", deadline.as_secs()));
     tokio::time::timeout(deadline, work).await.map_err(late)?
 }
 
@@ -262,5 +262,5 @@ fn hung_up() -> RpcError {
 }
 
 fn no_address() -> RpcError {
-    unavailable("its address is not known")
+    unavailable("the node's address is not known")
 }

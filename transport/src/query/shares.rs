@@ -51,11 +51,11 @@ impl CallShare {
         is_long: bool,
     ) -> Result<[Permit; 2], RpcError> {
         let (calls, what) = match is_long {
-            true => (&self.all.long, "terminals, copies and forwarded connections"),
-            false => (&self.all.ordinary, "streams of logs and events"),
+            true => (&self.all.long, "terminals, file transfers and forwarded connections"),
+            false => (&self.all.ordinary, "log and event streams"),
         };
         let full = |who: &str| {
-            let text = format!("{who} have too many {what} open to it: close some");
+            let text = format!("{who} have too many {what} open to this node: close some of them");
             RpcError::new(ErrorCode::Unavailable, text)
         };
         let own =

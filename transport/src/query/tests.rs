@@ -61,7 +61,8 @@ async fn serve(port: u16, stream: RpcStream) -> Result<(), StreamError> {
     answer::<Which<true>>(stream, work).await
 }
 
-/// The other node has these ports. This node is slow. The lock is held during a dial.
+/// A scripted cluster in which the other node has these ports, and this node responds slowly. The
+/// lock is held during a dial.
 struct Script(Vec<u16>, tokio::sync::Mutex<()>);
 
 impl Directory for Script {
@@ -108,7 +109,7 @@ async fn a_question_goes_to_the_next_address_unless_it_was_sent_and_must_not_be_
     assert_eq!(nodes(&[UNREACHABLE, HONEST]).ask(OTHER, &Which::<false>).await, Ok(HONEST));
     assert_eq!(nodes(&[SLOW, HONEST]).ask(OTHER, &Which::<true>).await, Ok(HONEST));
     let late = nodes(&[SLOW, HONEST]).ask(OTHER, &Which::<false>).await.unwrap_err();
-    assert_eq!(late.message, "it does not answer within 3 s");
+    assert_eq!(late.message, "the node did not respond within 3 s");
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,7 +63,7 @@ async fn a_request_is_evaluated_when_it_arrives_and_lost_rights_end_the_connecti
     let open = |method| caller.open(manager.addr, Expect::AnyManager, method);
     let mut early = open(Method::Control).await.unwrap();
     let mut session = open(Method::Session).await.unwrap();
-    // Receiving sends the header alone.
+    // Polling `recv` sends the call's header without any frame.
     assert!(futures_util::poll!(Box::pin(early.recv::<u64>())).is_pending());
     while manager.served() < 2 {
         session.send("ping").await.unwrap();
@@ -86,7 +86,8 @@ async fn a_worker_has_one_budget_for_all_of_its_connections() {
         let stream = caller.open(manager.addr, Expect::AnyManager, Method::Leave).await.unwrap();
         let (read, mut write) = stream.into_bytes().await.unwrap();
         write.write_all(&length).await.unwrap();
-        // More than a window, so the manager has seen the length once this is written.
+        // Write more than a flow control window, so that the manager must have read the length by
+        // the time the write completes.
         let is_taken = write.write_all(&vec![0; 2 << 20]).await.is_ok();
         unfinished.push((is_taken, read, write));
     }

@@ -125,7 +125,7 @@ impl RpcHandler for Handler {
                     }
                 }
             }
-            // The request is never read, as if it were still on a narrow link.
+            // The request is never read, as if it were still in transit on a slow link.
             Method::VolumeFeed if self.stalls_feeds.load(Ordering::SeqCst) => {
                 std::future::pending().await
             }
@@ -134,7 +134,7 @@ impl RpcHandler for Handler {
                     return;
                 };
                 let answer: Result<u64, RpcError> = Ok(question + u64::from(method.number()));
-                // The caller may have given up.
+                // Ignore errors, because the caller may have given up.
                 drop(stream.reply(&answer).await);
             }
         }

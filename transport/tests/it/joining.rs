@@ -74,7 +74,8 @@ async fn readmission_and_renewal_give_a_certificate_for_the_same_key() {
     assert_eq!(renewed.node_id(), old.node_id());
 }
 
-/// A peer with the right ALPN, that trusts anyone and shows nothing.
+/// Connects with the right ALPN name, without verifying the server and without presenting a
+/// certificate.
 async fn anonymous_connection(manager: &Manager) -> (quinn::Endpoint, quinn::Connection) {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(manager.cluster.root.certificate_der.clone().into()).unwrap();
@@ -198,7 +199,8 @@ fn identity_files_survive_a_restart_and_tell_of_damage() {
     assert_eq!(rustls_pki_types::CertificateDer::pem_slice_iter(text.as_bytes()).count(), 2);
     std::fs::write(&path, &text[..text.len() / 2]).unwrap();
     assert_eq!(files.load().unwrap().unwrap().peer(), identity.peer(), "the file is repaired");
-    // The file is removed first, because a new file has no copy to be repaired from.
+    // Remove the file first, so that the truncated one is a new file, with no copy to be repaired
+    // from.
     std::fs::remove_file(&path).unwrap();
     std::fs::write(&path, &text[..text.len() / 2]).unwrap();
     let err = files.load().unwrap_err();

@@ -47,7 +47,8 @@ async fn a_stream_ends_when_the_root_of_its_caller_is_retired() {
 #[tokio::test]
 async fn a_connection_stays_while_a_silent_call_lasts_and_is_closed_after_its_last_one() {
     let manager = Manager::start();
-    // The server follows the rights of each connection, so their watchers count the connections.
+    // The server watches the rights once for each connection, so the number of watchers is the
+    // number of connections.
     let rights = &manager.handler.rights;
     let unused_max = Duration::from_millis(20);
     let options = EndpointOptions { unused_max, ..EndpointOptions::outgoing() };
@@ -95,7 +96,8 @@ async fn a_promoted_peer_is_found_in_its_new_role_while_an_old_connection_lives(
     manager.endpoint.identity().swap(Some(manager.identity.clone()));
     while let Err(err) = ask(&caller, manager.addr, Method::Control).await {
         assert!(Instant::now() < deadline, "{err}");
-        // Time for keep-alives, without which the old connection would not live.
+        // Leave time for keep-alives between attempts, because the old connection would time out
+        // without them.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -108,7 +110,7 @@ async fn a_restarted_peer_is_noticed_at_once() {
     let mut waiting = caller.open(relay.addr, Expect::AnyManager, Method::Session).await.unwrap();
     waiting.send("hello").await.unwrap();
     waiting.recv::<String>().await.unwrap().unwrap();
-    // The same node in a new process: it knows nothing of the connection.
+    // Simulate a restart: the same node starts again, with no knowledge of the connection.
     let cluster = Arc::clone(&manager.cluster);
     let reborn = Manager::start_at(cluster, manager.identity.clone(), loopback());
     relay.target.send_replace(reborn.addr);
@@ -120,7 +122,8 @@ async fn a_restarted_peer_is_noticed_at_once() {
     assert_eq!(reborn.served(), 1);
 }
 
-/// Passes datagrams between one client and a server that can be exchanged under it.
+/// Relays datagrams between one client and a server, which can be replaced without the client's
+/// knowledge.
 struct Relay {
     addr: std::net::SocketAddr,
     target: tokio::sync::watch::Sender<std::net::SocketAddr>,
@@ -147,8 +150,7 @@ impl Relay {
                     client = Some(from);
                     Some(server)
                 };
-                // Late packets of the server that was taken away are lost, as those of a killed
-                // one.
+                // Drop late packets from a replaced server, as if it had been killed.
                 if let Some(to) = to.filter(|_| from == server || !servers.contains(&from)) {
                     socket.send_to(&bytes[..length], to).await.unwrap();
                 }

@@ -168,8 +168,8 @@ function CopiesPreview({ volume, policy }: { volume: Volume; policy: Policy }) {
 function awaited(volume: Volume, { Count, FailoverWithinMs }: V1["CopyPolicy"]) {
   const unfinished = volume.Copies.find((it) => !it.AsOf);
   if (volume.Layout === "directory") return "Waiting for the conversion.";
-  if (unfinished) return `Sending the first copy to ${unfinished.Node}.`;
-  if (volume.Copies.length < Count) return "Looking for a node for a copy.";
+  if (unfinished) return `Sending the first standby copy to ${unfinished.Node}.`;
+  if (volume.Copies.length < Count) return "Looking for a node for a standby copy.";
   if (FailoverWithinMs && !volume.FailoverArmed) return "Waiting until failover is armed.";
   return volume.Problem && "Checking the settings.";
 }

@@ -118,7 +118,7 @@ async function file(ui: Dashboard) {
   await ui.checkView("stack-file");
   const review = await ui.ask("Review and deploy");
   await see(review, "No task changes.");
-  assert.doesNotMatch(await review.innerText(), /nothing is built here/);
+  assert.doesNotMatch(await review.innerText(), /images are not built/);
   await ui.page.keyboard.press("Escape");
   await editor.fill(text.replace("GREETING: hello", "GREETING: welcome # friendlier"));
   await ui.act("Review and deploy", `stack deploy -c compose.yaml ${STACK}`);

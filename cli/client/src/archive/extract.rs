@@ -23,13 +23,13 @@ use std::path::{Component, Path, PathBuf};
 /// million files.
 const REMEMBERED_BYTES_MAX: usize = 1 << 30;
 
-/// Opens a directory that the user may not be allowed to list.
+/// The flag for opening a directory that the user may not be allowed to list.
 #[cfg(target_os = "linux")]
 const SEARCH_ONLY: OFlag = OFlag::O_PATH;
 #[cfg(not(target_os = "linux"))]
 const SEARCH_ONLY: OFlag = OFlag::O_RDONLY;
 
-/// Where an archive goes.
+/// The destination and options for extracting an archive.
 pub(crate) struct Extraction {
     /// An existing directory.
     pub(crate) dir: PathBuf,
@@ -57,7 +57,8 @@ impl Extraction {
             }
             let failed = |err| io::Error::other(format!("cannot write {path:?}: {err}"));
             match entry.kind {
-                // The user's own directory keeps its mode.
+                // Skip the entry for the destination directory itself, so that its mode stays
+                // unchanged.
                 Kind::Directory if path.as_os_str().is_empty() => {}
                 Kind::Directory => {
                     self.open_dir(&path).map_err(failed)?;
@@ -97,7 +98,8 @@ impl Extraction {
             .map_err(CliError::file("copy into", &self.dir))
     }
 
-    /// The path of an entry below `dir`.
+    /// Maps an archive entry's path to its destination, relative to `dir`. Fails if the entry is
+    /// outside the requested path.
     fn place(&self, path: &Path) -> io::Result<PathBuf> {
         let names = path
             .components()
@@ -182,7 +184,7 @@ fn replace(
     let partial = format!(".shoal-partial-{}", std::process::id());
     let made = make(&partial);
     made.and_then(|()| Ok(renameat(dir, partial.as_str(), dir, name)?)).inspect_err(|_| {
-        // The first error is the one to report.
+        // Ignore a failure of this cleanup, so that the original error is reported.
         unlinkat(dir, partial.as_str(), UnlinkatFlags::NoRemoveDir).unwrap_or_default();
     })
 }
@@ -228,8 +230,8 @@ mod tests {
     use shoal_tree::TarWriter;
     use std::os::unix::fs::MetadataExt;
 
-    /// Copies `a` to `out`, beside a file that must stay as it is. Returns the mode of `out/x`, if
-    /// it was made.
+    /// Extracts `entries` as if copying `a` to `out`, and checks that a file next to `out` is
+    /// unchanged. Returns the mode of `out/x`, if it was created.
     fn extract(entries: &[(Kind, &str, &str)]) -> Result<Option<u32>> {
         let dir = tempfile::tempdir().unwrap();
         let victim = dir.path().join("victim");

@@ -46,7 +46,7 @@ pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path
         crate::interrupt::until_interrupted(write_all(chunks, &mut file)).await.and_then(|()| {
             file.sync_all().and_then(|()| std::fs::rename(&partial, path)).map_err(failed())
         });
-    // The first error is the one to report.
+    // Ignore a failure to remove the partial file, so that the original error is reported.
     written.inspect_err(|_| drop(std::fs::remove_file(&partial)))
 }
 

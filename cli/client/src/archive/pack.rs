@@ -52,7 +52,7 @@ pub(crate) fn directory(dir: &Path) -> Result<Chunks> {
     Ok(stream::once(async { chunks(fill) }).flatten().boxed())
 }
 
-/// A small archive, from names and contents.
+/// Returns a small archive of the given (name, content) pairs. Each file has mode 0600.
 pub(crate) fn private_files(files: Vec<(String, Vec<u8>)>) -> Chunks {
     chunks(|sink| {
         files.into_iter().try_for_each(|(name, bytes)| {

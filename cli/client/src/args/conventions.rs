@@ -71,7 +71,8 @@ fn yes_is_accepted_only_where_no_data_is_at_risk() {
     }
 }
 
-/// Clap would print such a comment as the description of every command that uses the type.
+/// Clap would print a doc comment on an `Args` or `Subcommand` type as the description of every
+/// command that uses the type.
 #[test]
 fn no_type_with_flags_or_subcommands_has_a_doc_comment() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/args");

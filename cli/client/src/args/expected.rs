@@ -1,6 +1,6 @@
-//! The error of the parsers of flags.
+//! The error type of the flag value parsers.
 
-/// A flag's value does not have this form.
+/// The error for a malformed flag value. It contains a description of the expected form.
 #[derive(Debug, thiserror::Error)]
 #[error("expected {0}")]
 pub(super) struct Expected(pub(super) &'static str);

@@ -1,4 +1,5 @@
-//! Parses every command that a message of Shoal suggests, as far as its words are fixed.
+//! Tests that every command suggested in Shoal's messages can be parsed. Placeholders in a
+//! suggestion are not checked.
 
 use clap::Command;
 use std::path::Path;
@@ -38,8 +39,9 @@ fn read_all(path: &Path, texts: &mut Vec<String>) {
     }
 }
 
-/// What follows `shoal` at the start of a quotation, or of a string that goes on with a command.
-/// The flags of `daemon` are defined in another crate.
+/// Returns the suggested command lines in `code`: the text after `shoal` at the start of a backtick
+/// quotation, or at the start of a string if a subcommand follows. Skips `daemon`, whose flags are
+/// defined in another crate.
 fn suggested<'a>(root: &'a Command, code: &'a str) -> impl Iterator<Item = &'a str> {
     let is_command = move |(at, start): &(usize, &str)| {
         let word = code[at + start.len()..].split([' ', '"', '`']).next().unwrap();

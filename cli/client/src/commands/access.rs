@@ -38,14 +38,14 @@ async fn open(client: &Client, args: OpenArgs) -> Result<()> {
     if args.new_root {
         eprintln!(
             "All logins and invitations are revoked, and all tokens are removed. Users keep their \
-             grants: `shoal user invite NAME` lets a person log in again."
+             grants. To let a user log in again, run `shoal user invite NAME`."
         );
     }
     require_all(&report, ListenerState::Listening, "does not listen")?;
     show(&report)?;
     eprintln!(
-        "If your provider has a firewall in front of the managers, open {}/tcp there. `shoal user \
-         invite` gives access to people, and `shoal token create` to CI jobs.",
+        "If your provider has a firewall in front of the managers, open {}/tcp in it. Use `shoal \
+         user invite` to give access to people, and `shoal token create` for CI jobs.",
         report.settings.port
     );
     Ok(())
@@ -69,7 +69,7 @@ fn require_all(report: &PortReport, wanted: ListenerState, otherwise: &str) -> R
 
 fn show(report: &PortReport) -> Result<()> {
     let Some(url) = &report.settings.url else {
-        return print("The access port is closed. `shoal access open` opens it.\n");
+        return print("The access port is closed. To open it, run `shoal access open`.\n");
     };
     let rows = list::rows(report.listeners.iter().map(|listener| {
         json!({
@@ -82,7 +82,7 @@ fn show(report: &PortReport) -> Result<()> {
     let table = list::render(&rows, COLUMNS, &[], &ListStyle { format: None, quiet: None })?;
     let fingerprint = &report.settings.fingerprint;
     print(&format!(
-        "The access port is open at {url}\nSHA-256 of its root: {fingerprint}\n\n{table}"
+        "The access port is open at {url}\nSHA-256 of its root CA: {fingerprint}\n\n{table}"
     ))?;
     for listener in &report.listeners {
         for advice in &listener.firewall {

@@ -79,7 +79,7 @@ async fn search(client: &Client, args: AuditArgs) -> Result<()> {
         }
     }
     if !is_synced || (query.follow && query.until.is_none()) {
-        return Err(CliError::Protocol("the audit records were cut off".to_owned()));
+        return Err(CliError::Protocol("the stream of audit records was interrupted".to_owned()));
     }
     whole(is_whole)
 }
@@ -93,7 +93,7 @@ fn warn_of(node: &SilentNode) {
 fn whole(is_whole: bool) -> Result<()> {
     is_whole
         .then_some(())
-        .ok_or_else(|| CliError::refused("not all managers have answered: see `shoal node ls`"))
+        .ok_or_else(|| CliError::refused("not all managers have responded: see `shoal node ls`"))
 }
 
 /// A table that is printed incrementally. Its columns never get narrower.
@@ -106,7 +106,8 @@ struct Table {
 }
 
 impl Table {
-    /// One command opens several tunnels into its task, and they share a row.
+    /// Adds a row for the record. A single exec or copy command opens several tunnels to its task,
+    /// so consecutive identical records of that kind are merged into one row.
     fn push(&mut self, record: AuditRecord) {
         let time = human::parse(&record.time).unwrap_or_default();
         let rest = AuditRecord { id: String::new(), time: String::new(), ..record.clone() };

@@ -47,7 +47,10 @@ pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
 async fn fetch(client: &Client, key_file: &Path, file: &Path, force: bool) -> Result<Vec<u8>> {
     if fs::canonicalize(file).is_ok_and(|it| fs::canonicalize(key_file).is_ok_and(|key| key == it))
     {
-        return Err(CliError::refused("the backup would overwrite its key: name two files"));
+        return Err(CliError::refused(
+            "the backup would overwrite its key file: use different paths for the backup and the \
+             key",
+        ));
     }
     let call = client.v1(&BACKUP, &[]).query(&BackupQuery { force }).raw();
     Ok(call.with_header(BACKUP_KEY_HEADER, &read_key(key_file)?).bytes().await?.into())
@@ -96,10 +99,9 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         )?;
     }
     print(
-        "The cluster continues to make backups, but deletes none, because this may be a drill. If \
-         the original is\n\
-         gone for good, mark this cluster as production once the data is restored: `shoal swarm \
-         backup --accept`\n",
+        "The cluster continues to make backups, but deletes none, because this may be a restore \
+         test. If the original\ncluster is gone for good, restore the data and then mark this one \
+         as production: `shoal swarm backup --accept`\n",
     )?;
     let swarm: Swarm = client.get(&["swarm"]).json().await?;
     if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
@@ -137,8 +139,8 @@ fn show(state: &StateSummary) -> Result<()> {
     ))
 }
 
-/// The cluster has no secret with the credentials yet, so they are read from a file, or from the
-/// environment variables that restic itself would read.
+/// Reads the backup repository's credentials from a file, or from the environment variables that
+/// restic itself would read. The cluster has no secret with the credentials at this point.
 fn read_credentials(file: Option<&Path>) -> Result<Sensitive> {
     if let Some(file) = file {
         return fs::read_to_string(file).map(Sensitive).map_err(CliError::file("read", file));
@@ -164,7 +166,8 @@ fn create_key(path: &Path) -> io::Result<()> {
 }
 
 fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // The rename would replace a device such as `/dev/stdout`.
+    // Check that the path is a regular file, because the rename would otherwise replace a device
+    // such as `/dev/stdout`.
     if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }

@@ -1,5 +1,5 @@
-//! How far a stream of log lines or events has been printed, so that it can resume on another
-//! manager.
+//! Tracks how much of a stream of log lines or events has been printed, so that the stream can
+//! resume on another manager.
 
 use shoal_model::Timestamp;
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ type Mark = (Timestamp, usize);
 /// such as one output stream of one task.
 #[derive(Default)]
 pub(super) struct Bookmark {
-    /// When the stream was first asked for.
+    /// The time of the first request for the stream.
     began: Option<Timestamp>,
     printed: HashMap<String, Mark>,
     /// The lines that were printed before the stream broke, and that the resumed stream will

@@ -103,12 +103,12 @@ pub(crate) fn name_in_stack(stack: &str, name: &str) -> Result<String> {
     })
 }
 
-/// The kind of output.
+/// Returns the style of the progress output: `quiet`, or the value of `--progress`.
 fn style(args: &BuildArgs) -> &str {
     if args.quiet { "quiet" } else { args.progress.as_deref().unwrap_or("auto") }
 }
 
-/// `--check` and `--call`, which build nothing.
+/// Runs `--check` or `--call`. Neither builds an image.
 async fn check_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result<()> {
     let session = Session::open(client, args).await?;
     let call = request(client, args, &session, upload).await?;
@@ -254,7 +254,7 @@ async fn request(
         .archive(tar))
 }
 
-/// `--attest`, and the flags that are short for it.
+/// Returns the attestations that are requested with `--attest` or its shorthand flags.
 fn attestations(args: &BuildArgs) -> Vec<String> {
     let mut all = Vec::new();
     for (kind, text) in [("provenance", &args.provenance), ("sbom", &args.sbom)] {
@@ -375,7 +375,7 @@ fn secrets(args: &BuildArgs) -> Result<Value> {
         secrets.push((id, value));
     }
     if secrets.iter().map(|(_, value)| value.len()).sum::<usize>() > SECRETS_BYTES_MAX {
-        return Err(CliError::Usage("a build takes at most 128 KiB of secrets".to_owned()));
+        return Err(CliError::Usage("a build accepts at most 128 KiB of secrets".to_owned()));
     }
     Ok(secrets.into_iter().map(|(id, value)| (id, URL_SAFE.encode(value))).collect())
 }
@@ -404,7 +404,8 @@ fn from_directory(args: &BuildArgs) -> Result<Packed> {
     Ok(with_dockerfile(&context.dockerfile_path.clone(), context.dockerfile.clone(), Some(context)))
 }
 
-/// The daemon removes a Dockerfile with this prefix from the context once it has read it.
+/// Packs the context and the Dockerfile into an archive. The Dockerfile's name gets the prefix
+/// `.dockerfile.`, which makes the daemon remove it from the context after reading it.
 fn with_dockerfile(path: &Path, dockerfile: Vec<u8>, files: Option<LocalContext>) -> Packed {
     let name = format!(".dockerfile.{}", path.file_name().unwrap_or_default().display());
     let entry =

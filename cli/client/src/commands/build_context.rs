@@ -78,8 +78,8 @@ impl LocalContext {
             }
             let (entry, _) = node.entry(path)?;
             let mode = self.mode(&entry);
-            // A commit has no empty directories, and the others are implied by the paths of their
-            // files.
+            // Don't hash directories with the default mode. A commit has no empty directories, and
+            // non-empty ones are implied by the paths of their files.
             if entry.kind == Kind::Directory && mode == 0o755 {
                 return Ok(());
             }

@@ -32,8 +32,8 @@ pub(super) struct KeptContext {
 }
 
 impl KeptContext {
-    /// `None` if the plain archive is to be sent: the daemon is on this machine, or it keeps no
-    /// contexts.
+    /// Asks the daemon for its cached copy of the context. Returns `None` if the plain archive must
+    /// be sent, because the daemon is on this machine or caches no contexts.
     pub(super) async fn ask(client: &Client, args: &BuildArgs, upload: Upload) -> Option<Self> {
         if client.dialer.is_local() {
             return None;

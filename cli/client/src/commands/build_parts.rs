@@ -40,9 +40,9 @@ pub(super) async fn plans(client: &Client, builds: Vec<WantedBuild>) -> Result<V
 
 /// The requests that make up one build.
 pub(super) struct Parts {
-    /// There is at least one.
+    /// The parts of the build. Never empty.
     pub(super) list: Vec<Part>,
-    /// The names of the combined image. `None`: the only part is the whole build.
+    /// The tags of the combined image. `None` if the build is not split, and so has a single part.
     tags: Option<Vec<String>>,
 }
 
@@ -115,7 +115,7 @@ impl Part {
         Self { client, args, title: Some(title), lacks: Vec::from_iter(part.lack.clone()) }
     }
 
-    /// Extends this part's error with what the cluster lacks to build the part.
+    /// Extends this part's error with the reasons why the part could not be built on a native node.
     pub(super) fn explain(&self, error: CliError) -> CliError {
         if self.lacks.is_empty() {
             return error;

@@ -45,7 +45,7 @@ pub(crate) struct SessionQuery {
     outputs: Vec<Exporter>,
 }
 
-/// The daemon's part of one `--output`.
+/// The settings of one `--output` flag that are sent to the daemon.
 #[derive(Serialize)]
 struct Exporter {
     #[serde(rename = "Type")]
@@ -227,7 +227,7 @@ fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
             }
             (Some("local"), None, Some(dir)) if fields.is_empty() => {
                 let Some(top) = top_of(Path::new(&dir), tag.as_deref()) else {
-                    eprintln!("WARNING: `{dir}` holds no cache");
+                    eprintln!("WARNING: `{dir}` contains no build cache");
                     continue;
                 };
                 let id = format!("local:{}", names.len());
@@ -262,7 +262,8 @@ fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
     Ok(targets)
 }
 
-/// All outputs, with the annotations. The image stays on the node if nothing else is asked for.
+/// Returns an exporter for each output, with the annotations applied. If no output is requested,
+/// the image is stored on the node.
 fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<OutputTarget>)>> {
     let mut all = parse::each(&args.output, exporter)?;
     if all.iter().filter(|(_, place)| matches!(place, Some(OutputTarget::Stdout))).count() > 1 {

@@ -1,4 +1,4 @@
-//! What `shoal service ps` and `update` say about a canary.
+//! The canary output of `shoal service ps` and `shoal service update`.
 
 use crate::client::Client;
 use crate::commands::{print, tasks};

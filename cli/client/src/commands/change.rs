@@ -6,10 +6,10 @@ use shoal_wire::v1::ErrorCode;
 /// Maximum attempts for a change that conflicts with concurrent ones.
 const CHANGES_MAX: usize = 10;
 
-/// How one attempt went.
+/// The outcome of one attempt to update an object.
 pub(crate) enum Attempt<T> {
     Done(T),
-    /// The daemon refused the version that was read.
+    /// The daemon rejected the write, which was based on the given version of the object.
     Refused {
         version: u64,
         error: CliError,

@@ -1,4 +1,4 @@
-//! `shoal swarm backup`, when it goes to a repository.
+//! `shoal swarm backup`, for backups that are stored in a repository.
 
 use crate::args::cluster::StateBackupFlags;
 use crate::client::Client;
@@ -17,7 +17,7 @@ const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
 pub(super) async fn turn_off(client: &Client) -> Result<()> {
     retry(client, || client.v1(&TURN_OFF, &[]).send()).await?;
-    print("The cluster's state is no longer backed up. Its backups stay.\n")
+    print("The cluster's state is no longer backed up. Existing backups are kept.\n")
 }
 
 /// Marks the cluster as production, then continues as [`back_up`] if a repository is set for the
@@ -37,7 +37,8 @@ pub(super) async fn accept(
     back_up(client, flags, only_checks).await
 }
 
-/// Stores the flags that were given, backs up or only checks, and waits.
+/// Stores the backup settings given as flags, starts a backup or only a check, and waits for the
+/// result.
 pub(super) async fn back_up(
     client: &Client,
     flags: StateBackupFlags,
@@ -47,7 +48,8 @@ pub(super) async fn back_up(
     let policy = changed(before.clone(), flags);
     if policy.to.is_empty() {
         return Err(CliError::refused(
-            "the cluster's state has no repository yet: name one with --to, or give --key-file and a file",
+            "no backup repository is set for the cluster's state: specify one with --to, or back \
+             up to a file with --key-file",
         ));
     }
     if policy != before {

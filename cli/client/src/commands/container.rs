@@ -96,8 +96,8 @@ pub(crate) async fn wait(client: &Client, args: Names) -> Result<()> {
     .await
 }
 
-/// Returns once the daemon watches the container for `condition`. The inner future gives the exit
-/// code.
+/// Returns once the daemon has started waiting for the container to meet `condition`. The inner
+/// future resolves to the exit code.
 pub(crate) async fn exit_code(
     client: &Client,
     name: &str,

@@ -14,13 +14,13 @@ use std::io::IsTerminal;
 /// The outcome that the user requested.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// The spec that was sent. A rollback means that it failed.
+    /// The service should run the spec that was sent. A rollback counts as a failure.
     NewSpec,
-    /// The spec before.
+    /// The service should return to its previous spec.
     Rollback,
 }
 
-/// The change that a command has made, and waits for.
+/// A service change that a command has made and is waiting for.
 #[derive(Clone, Copy)]
 pub(crate) struct Awaited {
     goal: Goal,
@@ -31,12 +31,13 @@ pub(crate) struct Awaited {
 impl Awaited {
     pub(crate) const CREATION: Self = Self { goal: Goal::NewSpec, generation_max: 1 };
 
-    /// A change to the spec of `before`. It starts at most one new generation.
+    /// Describes a change to the spec of the service `before`. Such a change starts at most one new
+    /// task generation.
     pub(crate) const fn change_of(before: &Service, goal: Goal) -> Self {
         Self { goal, generation_max: before.shoal.generation.saturating_add(1) }
     }
 
-    /// The update that `service` already has.
+    /// Describes the update that has already been started for `service`.
     pub(crate) const fn update_of(service: &Service, goal: Goal) -> Self {
         Self { goal, generation_max: service.shoal.generation }
     }
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn only_a_later_generation_overtakes_a_change() {
-        // The service had generation 4. Each word is what one poll finds; `r` marks a rollback.
+        // The service starts at generation 4. `polls` lists the generation that each poll reports,
+        // with `r` marking a rollback.
         for (goal, polls, expected) in [
             (Goal::NewSpec, "5 5", false),
             (Goal::NewSpec, "5 6", true),

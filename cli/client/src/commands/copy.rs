@@ -26,7 +26,7 @@ pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
     cp_with(client, remote(&args)?.0, &args).await
 }
 
-/// The name and the path of the side that is not local.
+/// Returns the container name and the path from whichever `cp` argument is not a local path.
 pub(crate) fn remote(args: &CpArgs) -> Result<(&str, &str)> {
     match (in_container(&args.source), in_container(&args.destination)) {
         (Some(side), None) | (None, Some(side)) => Ok(side),
@@ -48,7 +48,8 @@ pub(crate) async fn cp_with(client: &Client, name: &str, args: &CpArgs) -> Resul
     Ok(())
 }
 
-/// `CONTAINER:PATH`. A local path with a colon begins with `/` or `.`.
+/// Splits `CONTAINER:PATH`, or returns `None` for a local path. A local path that contains a colon
+/// must begin with `/` or `.`.
 pub(crate) fn in_container(word: &str) -> Option<(&str, &str)> {
     word.split_once(':').filter(|_| !word.starts_with(['/', '.']))
 }

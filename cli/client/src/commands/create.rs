@@ -1,5 +1,5 @@
-//! Creates the container of `run` and `create`: pulls its image, and adds what the user's settings
-//! say.
+//! Creates the container for `run` and `create`: pulls its image, and applies the user's client
+//! settings.
 
 use crate::args::container::{ContainerFlags, PullPolicy};
 use crate::client::Client;
@@ -94,8 +94,8 @@ pub(super) fn proxies(client: &Client) -> Vec<(String, String)> {
     variables
 }
 
-/// Returns the settings to copy into the container, unless it has its own or the user has no
-/// credentials.
+/// Mounts the daemon's socket for `--use-api-socket`. Returns the Docker config to copy into the
+/// container, unless the container sets `DOCKER_CONFIG` or the user has no credentials.
 fn add_api_socket(client: &Client, body: &mut ContainerConfig) -> Result<Option<Value>> {
     let Some(socket) = client.dialer.host.strip_prefix("unix://") else {
         return Err(CliError::refused(

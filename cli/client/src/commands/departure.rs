@@ -1,4 +1,5 @@
-//! Waits while an ingress node leaves or returns. The leader decides when that is over.
+//! Waits for an ingress node to go out of service or return to it. The leader decides when the
+//! transition is complete.
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -37,7 +38,8 @@ pub(crate) async fn follow_drain(client: &Client, node_id: &str, say: impl Fn(&s
         let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
         let leaving =
             nodes.into_iter().find(|node| node.id == node_id).and_then(|node| node.leaving);
-        // A drained node that stays in service goes on serving, so there is nothing to warn of.
+        // Ignore the state `Last`: the drained node then stays in service and keeps serving, so no
+        // warning is needed.
         Ok(leaving.filter(|leaving| leaving.state != LeaveState::Last))
     };
     unless_too_old(follow(client, ask, say).await.map(drop))
@@ -61,7 +63,8 @@ pub(crate) async fn follow_return(
         if is_away && Instant::now() >= end {
             let IngressNode { name, standing, reason, .. } = node;
             return Err(CliError::Refused(format!(
-                "node `{name}` is not back in service, but {standing} ({reason}): see `shoal ingress ls`"
+                "node `{name}` is not back in service; its ingress status is {standing} \
+                 ({reason}): see `shoal ingress ls`"
             )));
         }
         if node.in_service && node.balanced && !std::mem::replace(&mut has_said, true) {
@@ -74,8 +77,8 @@ pub(crate) async fn follow_return(
     .await
 }
 
-/// A cluster that still has nodes of 0.1.0 keeps no set of nodes in service, so there is nothing to
-/// wait for.
+/// Ignores the error of a cluster that still has 0.1.0 nodes. Such a cluster does not track which
+/// nodes are in service, so there is nothing to wait for.
 pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
     outcome.or_else(|error| if is_too_old(&error) { Ok(()) } else { Err(error) })
 }
@@ -98,13 +101,16 @@ async fn follow(
         let awaited = awaited.unwrap_or_default();
         match state {
             LeaveState::Left => {}
-            LeaveState::Last => say("no other node can take over its traffic, so it stays in service"),
+            LeaveState::Last => {
+                say("no other node can take over its traffic, so it stays in service")
+            }
             LeaveState::TimedOut => say(&format!(
-                "gave up waiting for {awaited}: see `shoal status` for a provider that fails, or allow \
-                 more time with `shoal ingress update --leave-timeout`"
+                "timed out waiting for {awaited}: check `shoal status` for a failing provider, or \
+                 allow more time with `shoal ingress update --leave-timeout`"
             )),
             LeaveState::Waiting => {
-                // Print nothing for a wait that is already over at the second poll.
+                // Print no progress at the first poll, so that a very short wait produces no
+                // output.
                 if !std::mem::take(&mut is_first_look) && said != awaited {
                     say(&format!("waiting for {awaited}, at most {seconds_left} s"));
                     said = awaited;

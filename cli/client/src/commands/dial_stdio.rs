@@ -9,7 +9,8 @@ use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-/// Each read of standard input is handed to another thread, so few and large ones are faster.
+/// The buffer size for standard input. It is large because each read is handed to another thread,
+/// which makes many small reads slow.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;
 
 /// Multiplexes many connections if the client requests that, and otherwise proxies a single one.
@@ -46,7 +47,7 @@ fn without_advice(error: CliError) -> io::Error {
 async fn carry_one(mut input: impl AsyncRead + Unpin, daemon: Box<dyn Stream>) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = tokio::io::split(daemon);
     let feeding = async {
-        // The daemon may answer without reading all of the request.
+        // Ignore a write error, because the daemon may respond without reading the whole request.
         drop(tokio::io::copy(&mut input, &mut to_daemon).await);
         drop(to_daemon.shutdown().await);
         // On an idle stream no write can fail, so without this check it would stay open after its

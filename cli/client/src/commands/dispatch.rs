@@ -25,7 +25,8 @@ use shoal_model::secret::SecretKind;
 
 /// Runs a client command.
 pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, directory: &Directory) -> Result<()> {
-    // These need no daemon: a broken context must not keep the user from fixing it.
+    // Run these commands without connecting to a daemon, so that the user can still fix a broken
+    // context.
     match command {
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
@@ -147,7 +148,7 @@ async fn on_daemon(client: &Client, mut command: Command, directory: &Directory)
         | Command::ProxyKeeper { .. }
         | Command::SocketKeeper { .. }
         | Command::Streams { .. } => {
-            Err(CliError::Usage("this command does not talk to a daemon".to_owned()))
+            Err(CliError::Usage("this command does not connect to a daemon".to_owned()))
         }
     }
 }

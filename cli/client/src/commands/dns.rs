@@ -37,8 +37,8 @@ pub(crate) async fn dispatch(client: &Client, command: DnsCommand) -> Result<()>
             let update = DnsRecordsUpdate { enabled: Some(false), ..DnsRecordsUpdate::default() };
             client.v1(&UPDATE, &[]).body(&update).send().await?;
             print(
-                "The records stay as they are, and are no longer updated when nodes enter or \
-                 leave service.\n",
+                "The DNS records are kept, but are no longer updated when nodes enter or leave \
+                 service.\n",
             )
         }
         DnsCommand::Adopt { names, all } => adopt(client, names, all).await,
@@ -109,8 +109,8 @@ fn is_among(name: &DnsName, names: &[String]) -> bool {
     names.iter().any(|given| given.trim_end_matches('.').eq_ignore_ascii_case(&name.name))
 }
 
-/// The records, once none of the `awaited` names is pending, or the leader makes no progress with
-/// them.
+/// Polls the DNS records, and returns them once none of the `awaited` names is pending, or once the
+/// leader has stopped making progress on those names.
 async fn settled(client: &Client, awaited: impl Fn(&DnsName) -> bool) -> Result<DnsRecords> {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now();
@@ -143,7 +143,8 @@ fn show(records: &DnsRecords, style: &ListStyle<'_>) -> Result<()> {
     }
     if !records.enabled {
         eprintln!(
-            "The cluster does not manage DNS records. `shoal ingress dns enable` turns them on."
+            "The cluster does not manage DNS records. To enable that, run `shoal ingress dns \
+             enable`."
         );
     }
     for warning in &records.warnings {
@@ -151,8 +152,8 @@ fn show(records: &DnsRecords, style: &ListStyle<'_>) -> Result<()> {
     }
     if records.names.iter().any(|name| name.state == DnsNameState::Taken) {
         eprintln!(
-            "`shoal ingress dns adopt NAME` lets the cluster replace a name's existing records, \
-             and `shoal ingress dns update --ignore-add NAME` leaves them to you."
+            "To let the cluster replace a name's existing records, run `shoal ingress dns adopt \
+             NAME`. To manage them yourself, run `shoal ingress dns update --ignore-add NAME`."
         );
     }
     Ok(())

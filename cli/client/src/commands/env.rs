@@ -57,7 +57,7 @@ pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArg
 /// Returns the variables that the cluster stores for a stack. The stack need not exist.
 pub(super) async fn stored(client: &Client, stack: &str) -> Result<StackVariables> {
     match client.v1(&VARIABLES, &[stack]).send().await {
-        // A daemon before 0.3.0 lacks the route.
+        // A daemon before 0.3.0 lacks this endpoint.
         Err(error) if error.is_not_found() => Ok(StackVariables::default()),
         answer => answer,
     }
@@ -69,8 +69,8 @@ pub(super) async fn mask(client: &Client, stack: &str) -> Mask {
     Mask::new(stack, &stored(client, stack).await.unwrap_or_default(), &[])
 }
 
-/// Hides the values of the stack that a service belongs to in all further output. Returns whether
-/// it belongs to one.
+/// Masks the variable values of the service's stack in all further output. Returns whether the
+/// service belongs to a stack.
 pub(super) async fn hide_values_of_service(client: &Client, service: &str) -> bool {
     let service = client.get(&["services", service]).json::<Service>().await;
     let Some(stack) = service.ok().and_then(|mut it| it.spec.labels.remove(LABEL_STACK)) else {
@@ -90,7 +90,9 @@ fn assignment(text: &str) -> Result<(String, String)> {
         io::read_to_string(io::stdin()).map_err(CliError::io("read from standard input"))?
     };
     match value.trim_end_matches(['\n', '\r']) {
-        "" => Err(CliError::Usage(format!("no value was given: `{text}=` stores an empty one"))),
+        "" => Err(CliError::Usage(format!(
+            "no value was given: to store an empty value, use `{text}=`"
+        ))),
         value => Ok((text.to_owned(), value.to_owned())),
     }
 }
@@ -106,7 +108,11 @@ async fn accept(client: &Client, stack: &str) -> Result<()> {
     for variable in stored(client, stack).await?.variables.into_iter().filter(|it| it.by_deployer) {
         let (file, name) = (variable.key.shown_file().to_owned(), variable.key.name);
         let Some(value) = variable.value else {
-            eprintln!("Note: {} is never shown, so only `env set` replaces it", escaped(&name));
+            eprintln!(
+                "Note: the value of {} is never shown, so it can't be accepted; replace it with \
+                 `env set`",
+                escaped(&name)
+            );
             continue;
         };
         lines.insert(escaped(&format!("{file}: {name}={value}")) + "\n");
@@ -132,7 +138,9 @@ async fn accept(client: &Client, stack: &str) -> Result<()> {
 async fn ls(client: &Client, stack: &str, shows_values: bool, format: Option<&str>) -> Result<()> {
     let stored = stored(client, stack).await?;
     if !stored.available {
-        return Err(CliError::refused("the cluster stores variables once all nodes are upgraded"));
+        return Err(CliError::refused(
+            "the cluster can't store variables until all nodes are upgraded",
+        ));
     }
     let rows = stored.variables.iter().map(|variable| Row {
         file: variable.key.shown_file(),
@@ -150,7 +158,8 @@ async fn ls(client: &Client, stack: &str, shows_values: bool, format: Option<&st
         },
         set_by: if variable.by_deployer { "deployer" } else { "admin" },
     });
-    // `.env` may be an `env_file` too, and then has each variable twice.
+    // Remove duplicate rows. If `.env` is also used as an `env_file`, each of its variables appears
+    // twice.
     let mut rows = Vec::from_iter(rows.collect::<BTreeSet<_>>());
     rows.dedup_by(|a, b| (a.file, a.name, &a.value) == (b.file, b.name, &b.value));
     let rows = list::rows(rows.into_iter().filter_map(|row| serde_json::to_value(row).ok()));

@@ -54,7 +54,7 @@ async fn of_cluster(
     while let Some(line) = lines.next().await.transpose()? {
         match line {
             EventLine::Event(event) if !bookmark.is_new(source(&event), &event.time) => {}
-            // A daemon of 0.1.0 sends no sentences.
+            // Print the event's description if it has one. A 0.1.0 daemon sends no descriptions.
             EventLine::Event(event) if format.is_none() && !event.text.is_empty() => {
                 print(&sentence_line(&event))?;
             }
@@ -70,7 +70,9 @@ async fn of_cluster(
             EventLine::Synced => is_whole = true,
         }
     }
-    is_whole.then_some(()).ok_or_else(|| CliError::Protocol("the events were cut off".to_owned()))
+    is_whole
+        .then_some(())
+        .ok_or_else(|| CliError::Protocol("the event stream was interrupted".to_owned()))
 }
 
 /// Formats an event as a line: the time, what happened, and who requested it.
@@ -114,7 +116,8 @@ fn as_dockers(event: v1::Event) -> Event {
     }
 }
 
-/// A template sees the event as the daemon sent it, with fields that this client does not know.
+/// Prints an event. A template gets the event exactly as the daemon sent it, including fields that
+/// this client does not know.
 fn show(event: Value, format: Option<&Format>) -> Result<()> {
     let line = match format {
         Some(format) => format.render_lenient(&event)?,

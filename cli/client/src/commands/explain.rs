@@ -1,4 +1,4 @@
-//! The managers' explanation of a service, and its text.
+//! Fetches the managers' explanation of a service's state, and formats it as text.
 
 use crate::client::Client;
 use crate::error::Result;
@@ -58,8 +58,8 @@ pub(super) fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }
 
-/// The task's state and reason, and a line for each node that refuses it, unless that would only
-/// repeat the reason.
+/// Formats the task's state and reason, with a line for each node that rejects the task, unless
+/// those lines would only repeat the reason.
 fn task_text(task: &TaskExplanation) -> String {
     let mut text = format!("({}): {}\n", task.state, task.reason);
     for node in &task.nodes {

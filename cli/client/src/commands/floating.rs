@@ -72,7 +72,10 @@ async fn add(client: &Client, args: FloatingArgs) -> Result<()> {
             eprintln!("{address}: {problem}");
         }
         if held.standby.is_empty() {
-            eprintln!("{address}: no other node could take it over now; see `shoal ingress ls`");
+            eprintln!(
+                "{address}: no other node could take over this floating IP now; see `shoal \
+                 ingress ls`"
+            );
         }
     }
     print(&format!("{address}\n"))
@@ -111,7 +114,10 @@ async fn remove(client: &Client, address: &str) -> Result<()> {
             return Ok(Look::Pending);
         }
         let nodes = left.former.join(", ");
-        eprintln!("{address}: {nodes} may still have it, and releases it once it can be reached");
+        eprintln!(
+            "{address}: {nodes} may still hold this floating IP, and will release it when \
+             reachable again"
+        );
         Ok(Look::Done(()))
     })
     .await?;

@@ -34,7 +34,7 @@ pub(crate) async fn pull(client: &Client, args: TransferArgs) -> Result<()> {
     print_full_name(&args)
 }
 
-/// Lets the daemon download an image.
+/// Asks the daemon to pull an image.
 pub(super) async fn pull_reference(
     client: &Client,
     image: &str,
@@ -42,7 +42,7 @@ pub(super) async fn pull_reference(
     all_tags: bool,
     progress: Progress,
 ) -> Result<()> {
-    // Without a tag the API means every tag.
+    // Default to `latest`, because the API pulls all tags if none is given.
     let tag = (is_bare(image) && !all_tags).then_some("latest");
     let query = (("fromImage", image), ("tag", tag), ("platform", platform));
     progress

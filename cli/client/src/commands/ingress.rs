@@ -66,7 +66,7 @@ async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<
     client.v1(&SET_ADDRESSES, &[&id]).body(&PublicAddresses { addresses }).send().await?;
     let after = confirmed().await?;
     for address in before.iter().filter(|address| !after.contains(address)) {
-        eprintln!("{node}: {address} is no longer confirmed");
+        eprintln!("{node}: {address} is no longer a confirmed public address");
     }
     print(&format!("{node}\n"))
 }
@@ -84,8 +84,8 @@ async fn leave(client: &Client, node: &str, seconds: u64) -> Result<()> {
         return print(&format!("{node}\n"));
     }
     Err(CliError::Refused(format!(
-        "clients still reach node `{node}`. It is still being taken out of service; `shoal \
-         ingress return {node}` cancels that"
+        "clients still reach node `{node}`. It is still being taken out of service; to cancel, \
+         run `shoal ingress return {node}`"
     )))
 }
 

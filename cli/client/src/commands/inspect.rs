@@ -36,7 +36,8 @@ fn is_open_to(role: Option<Role>, kind: &str) -> bool {
     }
 }
 
-/// The first object of that name among `kinds`. `kind` is the one that the user has asked for.
+/// Returns the first object named `name`, trying each of `kinds` in order. `kind` is the object
+/// kind that the user has requested, if any.
 async fn first(
     client: &Client,
     name: &str,
@@ -53,14 +54,14 @@ async fn first(
         // lacks.
         match call.json().await {
             Err(error) if kind.is_none() && error.is_not_found() => {}
-            // This daemon has no access to cluster objects.
+            // Try the next kind if this daemon has no access to cluster objects.
             Err(CliError::Daemon {
                 code: ErrorCode::NotAManager | ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
                 ..
             }) if kind.is_none() => {}
-            // The read-only socket shows no images.
+            // Try the next kind if access is denied, as it is for images on the read-only socket.
             Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) if kind.is_none() => {}
-            // Not every name is a valid image reference.
+            // Try the next kind if the name is not a valid image reference.
             Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. })
                 if kind.is_none() && tried == "image" => {}
             outcome => return outcome,

@@ -1,5 +1,5 @@
-//! The last lines of a whole service or stack. The daemon counts a tail for each container, also
-//! for those that ended long ago.
+//! Applies `--tail` to a whole service or stack. The daemon applies it to each container
+//! separately, including containers that exited long ago.
 
 use shoal_wire::v1::log::LogLine;
 use std::collections::{HashMap, VecDeque};

@@ -1,4 +1,4 @@
-//! `shoal user login` and `logout`: the contexts that lead to an access port.
+//! `shoal user login` and `logout`: manage the contexts that connect to a cluster's access port.
 
 use crate::args::GlobalFlags;
 use crate::args::user::{LoginArgs, ProviderLoginArgs};
@@ -38,7 +38,7 @@ pub(super) async fn login(args: LoginArgs) -> Result<()> {
     let name = context_name(&link, args.name.as_deref()).await?;
     let own = client_certificate(Timestamp::from(SystemTime::now()));
     let own =
-        own.map_err(|err| CliError::Refused(format!("failed to make a key: {}", chain(&err))))?;
+        own.map_err(|err| CliError::Refused(format!("failed to generate a key: {}", chain(&err))))?;
     // An invitation can be used only once, so check that the settings are writable before using it.
     let directory = context::dir("tls", &name);
     std::fs::create_dir_all(&directory).map_err(CliError::file("write", &directory))?;
@@ -63,11 +63,12 @@ async fn through_provider(link: &Link, args: &LoginArgs) -> Result<()> {
         Some(context_name(link, args.name.as_deref()).await?)
     };
     let session = super::provider_login::session(&stranger(link)?, link, &args.through).await?;
-    // The token may be put into a CI job's variable, where the pin in it decides which server gets
-    // the job's requests. So it must have a pin, and that must match the link's, if any.
+    // Require the token to contain a certificate pin, which must match the link's pin if there is
+    // one. The token may be stored in a CI variable, and its pin then decides which server gets the
+    // job's requests.
     let pin = pin_of_token(&session.token);
     if pin.is_none() || link.pin.as_deref().is_some_and(|own| Some(own) != pin) {
-        return Err(CliError::refused("the cluster's answer has no token of this cluster"));
+        return Err(CliError::refused("the login response contains no token for this cluster"));
     }
     eprintln!(
         "This session of `{}` expires {}.",
@@ -85,7 +86,7 @@ fn read_link(args: &LoginArgs) -> Result<Link> {
         text.clear();
         std::io::stdin().read_line(&mut text).map_err(CliError::io("read standard input"))?;
     }
-    // The text may be most of a secret, so the error does not repeat it.
+    // Don't quote the text in the error, because it may contain most of a secret.
     let expected = "this is not a complete link: expected shoal://HOST:PORT/… as `shoal user invite` prints \
          it";
     let mut link = Link::parse(&text).ok_or_else(|| CliError::Usage(expected.to_owned()))?;
@@ -154,7 +155,8 @@ pub(super) async fn logout(flags: &GlobalFlags) -> Result<()> {
     }
     if name == context::DEFAULT || Context::load(&name)?.endpoint().port.is_none() {
         return Err(CliError::Refused(format!(
-            "the context `{name}` is not a login: choose one from `shoal context ls` with `--context`"
+            "the context `{name}` was not created by a login: choose another from `shoal context \
+             ls` with `--context`"
         )));
     }
     match Client::new(flags)?.of_cluster().v1(&LOG_OUT, &[]).send().await {

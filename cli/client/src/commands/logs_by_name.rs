@@ -29,7 +29,9 @@ pub(super) async fn show(machine: &Client, args: LogsArgs, directory: &Directory
                 return cluster.attending(of_service(&cluster, service, args)).await;
             }
             (_, Ok(Some(_))) => {}
-            // A daemon that is no manager has no services.
+            // If no service was found, report the daemon's error for the container lookup. Its
+            // error for the service lookup may only mean that it is not a manager, and so has no
+            // services.
             (Ok(None) | Err(CliError::Daemon { .. }), Err(error @ CliError::Daemon { .. }))
             | (Err(error), _) => return Err(error),
             (Ok(None), _) => {

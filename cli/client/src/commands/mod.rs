@@ -102,7 +102,8 @@ pub fn print(text: &str) -> Result<()> {
     if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
 }
 
-/// Like [`print()`], for a text that moves the cursor on purpose.
+/// Like [`print()`], but does not escape control characters, for text that moves the cursor on
+/// purpose.
 fn draw(text: &str) -> Result<()> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -111,7 +112,7 @@ fn draw(text: &str) -> Result<()> {
     }
 }
 
-/// `KEY=VALUE` filters as the API wants them.
+/// Converts `KEY=VALUE` filters to the format of the API.
 pub(crate) fn filters(texts: &[String]) -> Result<Option<HashMap<String, Vec<String>>>> {
     let mut filters: HashMap<String, Vec<String>> = HashMap::new();
     for text in texts {
@@ -189,7 +190,7 @@ fn style<'a>(args: &'a ListArgs, setting: &str, id: &'static str) -> ListStyle<'
     ListStyle { format: args.format.as_deref().or_else(usual), quiet: args.quiet.then_some(id) }
 }
 
-/// Docker indents by four blanks, serde_json by two.
+/// Re-indents JSON from the two spaces of `serde_json` to the four that Docker uses.
 fn indented_by_four(text: &str) -> String {
     text.lines().fold(String::new(), |out, line| {
         let depth = line.len() - line.trim_start().len();
@@ -197,7 +198,7 @@ fn indented_by_four(text: &str) -> String {
     })
 }
 
-/// Does something for each name; a failure is reported and the others continue.
+/// Calls `work` for each name. A failure is reported, and the remaining names are still processed.
 pub(crate) async fn for_each<F>(names: &[String], mut work: F) -> Result<()>
 where
     F: AsyncFnMut(&str) -> Result<()>,

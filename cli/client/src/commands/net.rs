@@ -55,7 +55,7 @@ async fn check(client: &Client, as_json: bool) -> Result<()> {
         print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"))?;
     } else {
         print(&list::render(&rows, COLUMNS, &[], &ListStyle::default())?)?;
-        // A closed port may be wanted, so it does not change the exit code.
+        // Firewall warnings don't affect the exit code, because a port may be closed on purpose.
         for node in &answer.nodes {
             for text in &node.firewall_warnings {
                 eprintln!("WARNING: on `{}`, {text}", node.name);
@@ -65,7 +65,7 @@ async fn check(client: &Client, as_json: bool) -> Result<()> {
     if good { Ok(()) } else { Err(CliError::Exit(EXIT_BAD)) }
 }
 
-/// The table, and whether all is well.
+/// Returns the table's rows, and whether the check found no problem.
 fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
     let names: BTreeMap<&str, &str> =
         answer.nodes.iter().map(|check| (check.id.as_str(), check.name.as_str())).collect();
@@ -80,7 +80,7 @@ fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
             rows.extend(alone(&check.name, &applied, &state));
             good = false;
         } else if peers.is_empty() {
-            // A node in no network has no peers, and needs none.
+            // Having no peers is not a problem: a node that is attached to no network needs none.
             let state = if late { "behind" } else { "ok" };
             rows.extend(alone(&check.name, &applied, state));
             good &= !late;
@@ -171,7 +171,7 @@ fn pair(
     row.as_object().cloned()
 }
 
-/// Microseconds for people.
+/// Formats a latency, given in microseconds, in human-readable form.
 fn latency(us: u64) -> String {
     const US_PER_MS: u64 = 1_000;
     if us < US_PER_MS {

@@ -97,10 +97,10 @@ async fn choose(client: &Client, node: &str, machine: String) -> Result<()> {
     let request = MachineChoice { machine };
     client.v1(&CHOOSE_MACHINE, &[&resolved(client, node).await?]).body(&request).send().await?;
     eprintln!(
-        "{node}: every machine but {} is locked out of the cluster, and keeps its data. Switch it \
-         off, or make it a standalone machine with `shoal leave --force` there. If the chosen one \
-         has older data than a standby copy, that service stays down, and `shoal status` asks \
-         which data you want.",
+        "{node}: every machine except {} is now locked out of the cluster, but keeps its data. \
+         Power off each locked-out machine, or run `shoal leave --force` on it to make it \
+         standalone. If the chosen machine has older data than a standby copy, the affected \
+         service stays down until you choose which data to use: see `shoal status`.",
         request.machine
     );
     print(&format!("{node}\n"))
@@ -168,7 +168,9 @@ async fn drain_one(client: &Client, id: &str, request: &NodeDrain) -> Result<()>
             print_warnings(&[OLD_DAEMON.to_owned()]);
         }
         Err(error) => {
-            return Err(error.or_old_daemon("look at `shoal node drain --plan`, and add --force"));
+            return Err(
+                error.or_old_daemon("review `shoal node drain --plan`, and then add --force")
+            );
         }
     }
     Ok(())
@@ -185,7 +187,7 @@ async fn set_availability(client: &Client, name: &str, to: Availability) -> Resu
     update(client, NodeUpdateArgs { node, availability, ..NodeUpdateArgs::default() }).await
 }
 
-/// `self` is this daemon's node.
+/// Resolves the name `self` to the id of this daemon's node. Any other name is returned unchanged.
 async fn resolved(client: &Client, name: &str) -> Result<String> {
     if name != "self" {
         return Ok(name.to_owned());

@@ -13,7 +13,7 @@ use shoal_wire::docker::node::Node;
 use shoal_wire::v1::disk::{DiskKind, NODE_DISK, NodeDisk, PRUNE_NODE, PruneNode};
 use shoal_wire::v1::word;
 
-/// Each kind with its header and its field.
+/// Each kind of disk usage, with the header and the field of its table column.
 const KINDS: [(DiskKind, Column); 7] = [
     (DiskKind::Images, ("IMAGES", "Images")),
     (DiskKind::Containers, ("CONTAINERS", "Containers")),
@@ -91,8 +91,8 @@ fn size(bytes: u64) -> String {
 pub(crate) async fn prune(client: &Client, args: NodePruneArgs) -> Result<()> {
     let NodePruneArgs { all, containers, volumes, yes, force, nodes } = args;
     if !volumes.is_empty() && nodes.len() > 1 {
-        let text = "`--volume` takes one node: volumes with the same name hold different data on each \
-             node";
+        let text = "`--volume` accepts only one node: volumes with the same name contain different \
+             data on each node";
         return Err(CliError::Usage(text.to_owned()));
     }
     if !yes && !force {

@@ -12,11 +12,12 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Maximum number of task names in one line.
 const NAMES_MAX: usize = 8;
 
-/// What the user has been told about one drain.
+/// Tracks one node's drain, and the progress that has already been printed.
 pub(super) struct Follower<'a> {
     /// The node as the user has named it.
     name: &'a str,
-    /// The tasks that worked on the node. Only their replacements are waited for.
+    /// The tasks that were working on the node. The command waits only for the replacements of
+    /// these tasks.
     moved: BTreeSet<String>,
     /// The tasks that were still running at the last poll before the timeout.
     unmoved: Vec<String>,
@@ -86,8 +87,8 @@ impl<'a> Follower<'a> {
         let unserved = [starting, failing].concat();
         if !unserved.is_empty() {
             say(format!(
-                "these tasks are not ready on another node yet: {}. `shoal svc explain SERVICE` \
-                 says why",
+                "these tasks are not ready on another node yet: {}. To see why, run `shoal svc \
+                 explain SERVICE`",
                 names(&unserved)
             ));
         }
@@ -134,7 +135,8 @@ mod tests {
         names.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Whether the drain is over, and what the user is told.
+    /// Simulates one poll with `left` milliseconds remaining. Returns whether the drain has ended,
+    /// and the messages for the user.
     fn look(follower: &mut Follower<'_>, left: u64, progress: DrainProgress) -> (bool, String) {
         let mut said = Vec::new();
         let progress = DrainProgress { milliseconds_left: Some(left), ..progress };

@@ -98,14 +98,14 @@ async fn container(client: &Client, id: &str, service: &str) -> Result<String> {
     wait_until(Changes::every(LOOK_PERIOD), look).await
 }
 
-/// Returns when the task is gone. Without a `failure` it is removed automatically, once its exit
-/// code is in the events.
+/// Waits until the task has been removed, and requests its removal first if there was a `failure`.
+/// Otherwise the task is removed automatically, once its exit code is in the events.
 async fn remove(client: &Client, id: &str, failure: Option<&CliError>) -> Result<()> {
     if failure.is_some() {
         client.v1(&REMOVE_ONE_OFF, &[id]).send().await?;
     }
-    // The connection to the task's node was lost, so that node may not report the task's end for a
-    // long time.
+    // Don't wait if the connection to the task's node was lost, because that node may not report
+    // the task's end for a long time.
     if matches!(failure, Some(CliError::Protocol(_))) {
         return Ok(());
     }

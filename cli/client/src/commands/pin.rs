@@ -8,7 +8,7 @@ use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
 
-/// The image that a name stands for.
+/// The image that a name resolves to.
 #[derive(Clone)]
 pub(crate) struct Pin {
     pub(crate) image: String,
@@ -40,8 +40,8 @@ impl Pin {
     }
 }
 
-/// A daemon of 0.1.0 has only Docker's route. It does not say which failures are harmless, so each
-/// one is an error.
+/// Resolves the image on a 0.1.0 daemon, which has only Docker's endpoint. That endpoint does not
+/// report which failures are harmless, so every failure is an error.
 async fn ask_old_daemon(
     client: &Client,
     image: &str,

@@ -39,7 +39,7 @@ pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()
     until_interrupted(follow(client, &request, &before), "svc explain SERVICE").await
 }
 
-/// The named services, or all.
+/// Returns the named services, or all services if `names` is empty.
 async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
     if names.is_empty() {
         return retry(client, || client.get(&["services"]).json()).await;
@@ -118,7 +118,7 @@ async fn confirm_level(
     )))
 }
 
-/// Fails if a task would find no node.
+/// Shows the plan for draining a node. Fails if a task could not be placed on any other node.
 pub(super) async fn plan_drain(
     client: &Client,
     nodes: Vec<String>,

@@ -10,12 +10,12 @@ use hyper::StatusCode;
 use shoal_wire::docker::progress::{Aux, Message};
 use std::io::IsTerminal;
 
-/// Where the messages go.
+/// Where progress messages are printed.
 #[derive(Clone, Copy)]
 pub(crate) enum Progress {
     Hidden,
     Stdout,
-    /// Standard output belongs to the container.
+    /// Print to standard error, because standard output is reserved for the container's output.
     Stderr,
 }
 
@@ -72,7 +72,7 @@ impl Progress {
     }
 }
 
-/// A message, or the error that it reports.
+/// Returns the progress message, or an error if the message reports one.
 pub(crate) fn unless_error(report: Message) -> Result<Message> {
     match report.error_detail.as_ref().map_or(&report.error, |detail| &detail.message).as_str() {
         "" if report.error_detail.is_none() => Ok(report),

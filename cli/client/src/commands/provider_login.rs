@@ -39,7 +39,7 @@ pub(super) async fn session(
     // Derive the audience from the connection's certificate pin. If a cluster could choose the
     // audience, it could request a token that is valid at another cluster.
     let pin = link.pin.as_deref().ok_or_else(|| {
-        CliError::refused("a job needs the full address, as `shoal user add` prints it")
+        CliError::refused("a CI job needs the full login address, as `shoal user add` prints it")
     })?;
     let job =
         JobToken { token: job_token(&login_text::audience(pin)).await?, user: args.user.clone() };
@@ -79,9 +79,9 @@ async fn job_token(audience: &str) -> Result<String> {
     }
     let [Some(url), Some(secret)] = GITHUB_VARIABLES.map(variable) else {
         return Err(CliError::Refused(format!(
-            "this job has no token. On GitHub it needs `permissions: id-token: write`, which the \
-             pull request of a fork does not get. Elsewhere, put a token with the audience \
-             {audience} into {TOKEN_VARIABLE}"
+            "this CI job has no token. On GitHub it needs `permissions: id-token: write`, which \
+             pull requests from forks do not get. Elsewhere, set {TOKEN_VARIABLE} to a token with \
+             the audience {audience}"
         )));
     };
     from_github(&url, &secret, audience).await.map_err(|err| {

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// Delay after `accept` fails, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
-/// How long a command that has lost the connection to its task keeps asking for the reason.
+/// How long a command retries asking the daemon why the connection to its task was lost.
 /// `REASON_WAIT_MAX` limits the whole wait.
 const REASON_RETRY_MAX: Duration = Duration::from_secs(2);
 const REASON_WAIT_MAX: Duration = Duration::from_secs(4);

@@ -40,9 +40,9 @@ pub(super) struct Reasons {
     ask_at: Instant,
     /// Until this time, an explanation is printed only if a task has a problem.
     patient_until: Instant,
-    /// The [`fact`] of each line in the last answer.
+    /// The [`fact`] of each line in the previous explanation.
     seen: BTreeSet<String>,
-    /// The facts that were printed.
+    /// The lines that were already printed, normalized by `fact`.
     shown: BTreeSet<String>,
     /// Whether the service was polled before. `failed_at` is the time of the newest failure seen
     /// until then.
@@ -184,7 +184,8 @@ fn is_waiting(progress: &Progress) -> bool {
 /// Returns a task's error and the tail of its log, for printing after the task's name.
 pub(super) async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
     let mut log = Vec::new();
-    // The error is worth showing even if the log is incomplete or missing.
+    // Ignore a failure to read the log. The task's error is worth showing even if the log is
+    // incomplete or missing.
     drop(
         tokio::time::timeout(LOG_WAIT_MAX, read_log(client, &task.task_id, task.tty, &mut log))
             .await,

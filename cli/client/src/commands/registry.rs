@@ -30,7 +30,7 @@ impl ConfigFile {
         auths.as_object_mut().ok_or(CliError::Usage(text))
     }
 
-    /// The program that knows the credentials for `server`, if one is set.
+    /// Returns the name of the credential helper that is configured for `server`, if any.
     fn helper(&self, server: &str) -> Option<&str> {
         let own = self.content.get("credHelpers").and_then(|all| all.get(server));
         own.or_else(|| self.content.get("credsStore"))?.as_str().filter(|name| !name.is_empty())
@@ -58,7 +58,7 @@ impl ConfigFile {
             let Some(answer) = run_helper(helper, "get", server)? else { return Ok(None) };
             let answer: Value = serde_json::from_str(&answer).map_err(|_| {
                 CliError::Usage(format!(
-                    "the answer of `docker-credential-{helper} get` is not JSON"
+                    "the output of `docker-credential-{helper} get` is not JSON"
                 ))
             })?;
             let [username, secret] =
@@ -109,7 +109,8 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
         .stdout(Stdio::piped())
         .spawn()
         .map_err(|err| match err.kind() {
-            // Docker Desktop leaves its setting behind when it is removed.
+            // The helper may be missing because uninstalling Docker Desktop leaves its helper
+            // setting behind.
             std::io::ErrorKind::NotFound => CliError::Refused(format!(
                 "`{program}` keeps your credentials for registries, but is not on the PATH: install \
                  it, or remove `{name}` from `credsStore` and `credHelpers` in `{}`",

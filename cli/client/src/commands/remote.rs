@@ -65,7 +65,7 @@ async fn ask<A: DeserializeOwned>(
     client.v1(endpoint, &[]).query(&query).with(|call| call.registry_auth(auth)).send().await
 }
 
-/// A registry's text must not control the user's terminal.
+/// Sanitizes text from a registry into one line, so that it can't control the user's terminal.
 fn one_line(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

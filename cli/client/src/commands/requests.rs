@@ -20,13 +20,14 @@ const ROWS_MAX: usize = 50;
 /// Maximum number of rows with a 4xx status. Scanners cause many of them, and they must not push
 /// the failures off the screen.
 const REFUSED_ROWS_MAX: usize = 5;
-/// Any client can choose a path, and one long path would widen every row.
+/// The maximum width of a request's host and path in the table. Any client can choose a path, and
+/// one long path would widen every row.
 const TARGET_CHARS_MAX: usize = 60;
 
 /// A request, and its group.
 type Row<'a> = (&'a RequestGroup, &'a FailedRequest);
 
-/// `here` is the stack of the working directory.
+/// Runs `shoal requests`. `here` is the stack of the project in the working directory, if any.
 pub(super) async fn requests(
     client: &Client,
     args: RequestsArgs,
@@ -40,7 +41,10 @@ pub(super) async fn requests(
     let query = RequestsQuery { stack, service, route, path, status, id, since, until, examples };
     let found = fetch(client, &query, here).await?;
     for node in &found.silent_nodes {
-        eprintln!("WARNING: any requests that `{}` has had are missing: {}", node.node, node.error);
+        eprintln!(
+            "WARNING: the requests handled by node `{}` are missing: {}",
+            node.node, node.error
+        );
     }
     if format.is_some() {
         return print(&(serde_json::to_string(&found).map_err(protocol)? + "\n"));
@@ -74,9 +78,9 @@ pub(super) async fn requests(
                 );
             }
             if let Some(command) = log_command(*first, &program) {
-                eprintln!("\nThe log of the first row: {command}");
+                eprintln!("\nTo see the log for the first row: {command}");
             }
-            eprintln!("One request, and its log: {program} requests --id ID");
+            eprintln!("To see one request and its log: {program} requests --id ID");
             Ok(())
         }
     }
@@ -91,7 +95,8 @@ async fn fetch(
     if let Some(stack) = here.filter(|_| subjects.iter().all(|it| it.is_none())) {
         let own = RequestsQuery { stack: Some(stack.to_owned()), ..query.clone() };
         match client.v1(&FAILED_REQUESTS, &[]).query(&own).send().await {
-            // The directory's file may have been deployed under another name.
+            // If the directory's stack does not exist, fall back to the unfiltered query. The
+            // project may have been deployed under another name.
             Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {}
             found => {
                 return found
@@ -111,7 +116,8 @@ fn program(client: &Client) -> String {
     format!("shoal --context {name}")
 }
 
-/// In a grouped table each row is the newest request of its group.
+/// Formats the requests as a table. If `is_grouped`, each row shows the newest request of its
+/// group.
 fn table(rows: &[Row<'_>], is_grouped: bool) -> String {
     let (when, what) = if is_grouped { ("LAST", "COUNT") } else { ("TIME", "TASK") };
     let head = [when, what, "REQUEST", "STATUS", "TOOK", "RELEASE", "ID", "REASON"];
@@ -157,7 +163,7 @@ fn log_command((group, request): Row<'_>, program: &str) -> Option<String> {
     Some(format!("{program} svc logs -t --since {since} --until {until}{task} {}", group.service))
 }
 
-/// `POST shop.example.com/order`
+/// Formats a request's method, host and path, such as `POST shop.example.com/order`.
 fn target(group: &RequestGroup, path: Option<&str>) -> String {
     let RequestGroup { method, route, .. } = group;
     match path {

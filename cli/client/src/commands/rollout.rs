@@ -113,7 +113,7 @@ pub(super) async fn steer(
     converge::wait(client, &args.service, awaited, args.quiet).await
 }
 
-/// `None` until the run has ended.
+/// Formats how long a job's run took. Returns `None` if the run has not ended.
 fn duration(run: &Run) -> Option<String> {
     let [start, end] = [&run.started_at, &run.ended_at].map(|at| human::parse(at.as_ref()?));
     Some(format!("{:.1?}", end?.since(start?)))
@@ -155,7 +155,7 @@ async fn last_words(client: &Client, service: &str) -> Result<String> {
 
 pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Result<()> {
     let number = client.v1(&RUN_NOW, &[service]).send().await?.run.unwrap_or_default();
-    // The bare number is for scripts.
+    // If the output is not a terminal, print the bare run number for scripts to read.
     if !std::io::stdout().is_terminal() {
         print(&format!("{number}\n"))?;
     }

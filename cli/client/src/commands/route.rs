@@ -86,7 +86,8 @@ fn target(route: &RouteStatus) -> String {
 }
 
 async fn find(client: &Client, name: &str) -> Result<Value> {
-    // The name of a route created from Traefik labels may contain more than a host and a path.
+    // Extract the host and path. The name of a route that was created from Traefik labels may have
+    // a further suffix.
     let plain = name.trim_start_matches("http://").split(['$', '[']).next().unwrap_or(name);
     let key = plain.parse::<RouteKey>().map_err(|err| CliError::Usage(err.to_string()))?;
     let query = RoutesQuery { host: Some(key.host.to_string()) };

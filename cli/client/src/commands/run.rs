@@ -28,7 +28,7 @@ const EXIT_DAEMON: u8 = 125;
 /// then, the user has detached.
 const EXIT_AFTER_OUTPUT_MAX: Duration = Duration::from_millis(300);
 
-/// Most output read at once: the capacity of a pipe.
+/// The maximum number of output bytes per read. It equals the capacity of a pipe.
 const READ_BYTES: usize = 64 << 10;
 
 pub(crate) async fn create(client: &Client, args: CreateArgs) -> Result<()> {
@@ -56,7 +56,8 @@ pub(super) fn with_failure_code(outcome: Result<()>) -> Result<()> {
     }
 }
 
-/// 127 when the command is not there, 126 when it can't be run, 125 for everything else.
+/// Returns the exit code for a container that failed to start: 127 if the command was not found,
+/// 126 if it can't be executed, and 125 otherwise.
 fn start_failure_code(error: &CliError) -> u8 {
     match error {
         CliError::Daemon { code: ErrorCode::CommandNotFound, .. } => 127,
@@ -165,7 +166,7 @@ pub(super) async fn start_attached(
     Ok(attached(client, id, &session).await?.unwrap_or(0))
 }
 
-/// How we are connected to a container.
+/// The settings for attaching to a container.
 struct Session {
     attach: Attach,
     tty: bool,
@@ -199,7 +200,8 @@ async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
     let started = client.post(&["containers", id, "start"]).send().await;
     if started.is_err() && remove {
         let options = [("v", true), ("force", true)];
-        // The daemon removes it too, and the second removal finds nothing. Report the first error.
+        // Ignore the result: the daemon also removes the container, so this request may find
+        // nothing. The start error is the one to report.
         drop(client.delete(&["containers", id]).query(&options).send().await);
     }
     started
@@ -251,8 +253,8 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     exit_or_detach(client, id, waiting, detachable).await
 }
 
-/// After the output has ended: the container's exit code, unless it runs on because the user typed
-/// the detach keys.
+/// Returns the container's exit code after its output has ended, or `None` if the container is
+/// still running because the user typed the detach keys.
 async fn exit_or_detach(
     client: &Client,
     id: &str,
@@ -280,7 +282,8 @@ async fn copy(streams: TokioIo<Upgraded>, tty: bool, interactive: bool) -> Resul
     let feeding = interactive.then(|| {
         shoal_spawn::spawn(async move {
             let mut stdin = tokio::io::stdin();
-            // The container may exit first; then there is no reader, and nothing to report.
+            // Ignore a failed copy, because the container may exit before it has read all of its
+            // input.
             if tokio::io::copy(&mut stdin, &mut input).await.is_ok() {
                 drop(input.shutdown().await);
             }
@@ -294,7 +297,8 @@ async fn copy(streams: TokioIo<Upgraded>, tty: bool, interactive: bool) -> Resul
     result
 }
 
-/// Sends the terminal's size now and whenever it changes. A container that has ended needs no size.
+/// Sends the terminal's size initially and whenever it changes. Failures are ignored, because the
+/// container may have exited.
 async fn resize_loop(client: Client, collection: &'static str, id: String) {
     let Ok(mut changed) = signal(SignalKind::window_change()) else {
         return;

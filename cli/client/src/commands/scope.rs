@@ -1,4 +1,5 @@
-//! Whether a command is about the cluster, so that any manager may answer it, or about one machine.
+//! Classifies each command as cluster-scoped, so that any manager may serve it, or as
+//! machine-scoped.
 //!
 //! A new command does not compile until it is classified here, unless all commands of its group
 //! have the same scope.
@@ -14,7 +15,7 @@ use crate::program::program_name;
 /// The alias for the node of the daemon that handles the request.
 const SELF: &str = "self";
 
-/// What a command is about.
+/// Which daemons may serve a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     /// The machine that the context names. There is no failover to another machine, even if it is
@@ -80,7 +81,7 @@ impl Scope {
             | Command::System(_)
             | Command::Version(_)
             | Command::Info(_) => Self::Machine,
-            // These make a client of their own, or need none.
+            // These commands create their own client, or don't need one.
             Command::Completion { .. }
             | Command::Commands
             | Command::Context(_)
@@ -172,7 +173,8 @@ const fn of_volume(command: &VolumeCommand) -> Scope {
     }
 }
 
-/// A name or a list may mean a network of the machine, such as `bridge`.
+/// Returns the scope of a `network` command. Commands that name or list networks are
+/// machine-scoped, because they may refer to a local network such as `bridge`.
 fn of_network(command: &NetworkCommand) -> Scope {
     match command {
         NetworkCommand::Create(args) => cluster_if(args.driver == "overlay"),

@@ -36,7 +36,8 @@ pub(super) async fn dispatch(
     let path = &format!("{kind}s");
     match command {
         SecretCommand::Create { driver: Some(driver), .. } => Err(CliError::Refused(format!(
-            "--driver `{driver}`: plugins are not supported: the managers keep every {kind}"
+            "--driver `{driver}`: plugins are not supported; every {kind} is stored on the \
+             managers"
         ))),
         SecretCommand::Create { labels, template_driver, on_change, name, file, driver: None } => {
             let spec = SecretSpec {

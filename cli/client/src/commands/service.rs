@@ -100,7 +100,8 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     let auth =
         if args.flags.with_registry_auth { registry::credentials(&args.image)? } else { None };
     if !args.flags.no_resolve_image {
-        // The user's credentials may always be sent to the daemon that this client talks to.
+        // Resolve the image with the user's credentials even without `--with-registry-auth`. They
+        // may always be sent to the daemon that this client is connected to.
         let own = registry::credentials(&args.image).unwrap_or_default();
         if let Some(pin) = Pin::ask(client, &args.image, own).await? {
             pin.apply(&mut spec);
@@ -278,7 +279,7 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
     all
 }
 
-/// How a changed spec is sent.
+/// The options for sending a changed spec to the daemon.
 #[derive(Clone, Copy, Default)]
 struct Sending {
     /// If set, the daemon uses the previous spec instead of the one that is sent.
@@ -289,7 +290,7 @@ struct Sending {
     canary: Option<u8>,
 }
 
-/// Changes a service's spec by `work`.
+/// Updates a service, using `work` to modify its spec.
 async fn change(
     client: &Client,
     name: &str,

@@ -45,7 +45,8 @@ pub(super) async fn of_service(client: &Client, mut args: LogsArgs) -> Result<()
         }
         Err(error) => return Err(error),
     };
-    // One task needs no prefix, and the command that `shoal requests` prints must work as it is.
+    // For a single task with a TTY, imply `--raw`. One task needs no line prefix, and the log
+    // command that `shoal requests` suggests must work unchanged.
     args.raw |= spec.container_spec.tty && args.task.is_some();
     if spec.container_spec.tty && !args.raw {
         return Err(CliError::refused("tty service logs only supported with --raw"));
@@ -115,7 +116,8 @@ async fn print_logs(
         write_out(text.as_bytes(), line.stream == LogStream::Stderr)
     };
     let mut tail = LogTail::new(first.tail.unwrap_or_default());
-    // Docker's client shows that many lines of each task.
+    // Apply `--tail` to the lines of all tasks together, except when invoked as `docker`. Docker's
+    // client shows that many lines for each task.
     if let Some(count) = first.tail.filter(|count| *count > 0 && program_name() != "docker") {
         let past = call(&LogsQuery { follow: false, ..first.clone() });
         let mut keep = |line: LogLine| -> Result<()> {
@@ -162,7 +164,7 @@ async fn read_lines(
     }
     // With `--follow`, the missing lines arrive once their node is reachable again.
     if !is_complete && !flags.follow {
-        return Err(CliError::refused("the logs are incomplete, because a node did not answer"));
+        return Err(CliError::refused("the logs are incomplete, because a node did not respond"));
     }
     Ok(())
 }
@@ -182,7 +184,7 @@ impl Column {
     }
 }
 
-/// The slot, or in a global service the node's id.
+/// Returns the slot of the task that wrote the line, or its node id if the service is global.
 fn place(line: &LogLine) -> String {
     if line.slot == 0 { line.node_id.clone() } else { line.slot.to_string() }
 }

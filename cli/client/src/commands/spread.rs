@@ -79,13 +79,14 @@ impl CopyWait {
         Self { began: Instant::now(), active: Instant::now(), announce_after }
     }
 
-    /// Like [`Self::new`], for a deployment, which mentions only a long transfer.
+    /// Like [`Self::new`], but reports a transfer to the user only if it takes long. Used by
+    /// deployments.
     pub(super) fn patient(quiet: bool) -> Self {
         Self { announce_after: (!quiet).then_some(COPY_IDLE_MAX), ..Self::new(quiet) }
     }
 
-    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_space`
-    /// and prints a warning.
+    /// Returns whether to stop waiting, given the latest status `copy`. If the wait ends without a
+    /// second copy, this calls `make_space` and prints a warning.
     pub(super) fn is_over(
         &mut self,
         service: &str,
@@ -97,7 +98,9 @@ impl CopyWait {
         let warning = match copy {
             SecondCopy::Done => return true,
             SecondCopy::Unknown => {
-                format!("the managers can't tell whether the image of `{service}` is on two nodes")
+                format!(
+                    "the managers can't determine whether the image of `{service}` is on two nodes"
+                )
             }
             SecondCopy::Missing { image, holder, progress } => {
                 if progress == CopyProgress::Transferring {
@@ -109,8 +112,8 @@ impl CopyWait {
                 let why = if is_impossible {
                     "no other manager of its architecture is up"
                 } else {
-                    "no manager has finished a copy (a manager accepts no copies while its disk \
-                     is more than 75% full, or above the limit in its `image-disk-marks`)"
+                    "no manager has finished copying it (a manager accepts no image copies while \
+                     its disk is more than 75% full, or above the limit in its `image-disk-marks`)"
                 };
                 format!(
                     "only node `{holder}` has the image of service `{service}`, because {why}. \

@@ -46,7 +46,8 @@ pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Re
     }
 }
 
-/// A daemon of 0.2.0 sends only conditions. Each of them is then a problem of its own.
+/// Fills in the problem list for a 0.2.0 daemon, which sends only conditions. Each condition
+/// becomes a separate problem.
 fn completed(status: Status) -> Status {
     if !status.problems.is_empty() {
         return status;
@@ -96,7 +97,10 @@ fn summary(status: &Status) -> String {
     rows.extend(match status.scope {
         Scope::Engine => vec![("Machine", format!("{node}, in no cluster")), containers],
         Scope::Worker => {
-            let machine = format!("{node}, which runs no manager; ask a manager about the cluster");
+            let machine = format!(
+                "{node}, which is not a manager; run this command on a manager for the cluster's \
+                 status"
+            );
             vec![("Machine", machine), containers]
         }
         Scope::Cluster if status.stale => vec![
@@ -121,7 +125,7 @@ fn of(Count { ready, total }: &Count) -> String {
     format!("{ready} of {total}")
 }
 
-/// Such as `1 critical, 2 warnings`. Notices are no problems.
+/// Formats the problem counts, such as `1 critical, 2 warnings`. Notices are not counted.
 fn problems(all: &[Problem]) -> Option<String> {
     let count = |severity| all.iter().filter(|it| it.severity == severity).count();
     let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
@@ -131,8 +135,8 @@ fn problems(all: &[Problem]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// A service can have all its replicas and still fail requests, so `complete` is shown only if no
-/// condition suggests otherwise.
+/// Summarizes the state of the services. It shows `complete` only if no condition suggests
+/// otherwise, because a service can have all its replicas and still fail requests.
 fn services(status: &Status) -> String {
     let replicas = of(&status.replicas);
     let grave = || status.conditions.iter().filter(|it| it.severity > Severity::Notice);

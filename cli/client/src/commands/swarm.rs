@@ -103,7 +103,8 @@ pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     client.post(&["swarm", "join"]).body(&request).send().await?;
     if is_member {
         return print(
-            "This node has found its cluster again. `shoal node ls` shows who is back.\n",
+            "This node has reconnected to its cluster. Run `shoal node ls` to see which nodes are \
+             back.\n",
         );
     }
     let manager = membership(client).await?.control_available;

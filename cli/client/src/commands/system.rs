@@ -149,7 +149,7 @@ fn info_text(info: &Info) -> String {
         .fold(String::new(), |text, (name, value)| text + name + ": " + value + "\n")
 }
 
-/// A time of the API in the user's zone, and how long ago it was.
+/// Formats an API timestamp in the user's time zone, followed by how long ago it was.
 fn with_age(time: &str) -> String {
     let now = std::time::SystemTime::now().into();
     let age = human::since(human::parse(time).unwrap_or(now), now).to_lowercase();

@@ -66,7 +66,8 @@ fn silences(nodes: &[Node]) -> BTreeMap<String, &'static str> {
     nodes.iter().filter_map(silence).collect()
 }
 
-/// Prints the tasks that fit `key=names` and the user's filters.
+/// Prints the tasks that match the filter `key` for any of `names`, and also match the user's
+/// filters.
 pub(crate) async fn print_tasks(
     client: &Client,
     key: &str,
@@ -94,7 +95,7 @@ pub(crate) async fn print_tasks(
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
-/// How rows are written.
+/// The options for formatting task rows.
 struct RowStyle {
     now: Timestamp,
     no_trunc: bool,
@@ -102,12 +103,13 @@ struct RowStyle {
     silences: BTreeMap<String, &'static str>,
 }
 
-/// Newest first within a slot; older ones are marked as history in the table.
+/// Converts tasks to rows. Within a slot the newest task comes first, and the table marks the older
+/// ones as history.
 fn rows(mut tasks: Vec<Task>, nodes: &BTreeMap<String, String>, style: &RowStyle) -> Vec<Row> {
     tasks.sort_by_key(|task| {
         let created = task.created_at.clone();
         let name = task.name.clone();
-        // web.2 comes before web.10.
+        // Sort slots numerically, so that `web.2` comes before `web.10`.
         let (service, slot) = name.rsplit_once('.').unwrap_or((&name, ""));
         let slot = slot.parse::<u64>().unwrap_or(u64::MAX);
         (service.to_owned(), slot, name, std::cmp::Reverse(created))
@@ -149,7 +151,8 @@ fn row(task: &Task, name: String, nodes: &BTreeMap<String, String>, style: &RowS
     let node = nodes.get(&task.node_id).unwrap_or(&task.node_id);
     let desired = capitalised(task.desired_state.as_str());
     let error = crate::program::with_own_hints(&status.err);
-    // A task keeps the last state that its node has reported.
+    // Mark the unfinished tasks of an unreachable node, because their state is only the last one
+    // that the node reported.
     let silence = style.silences.get(&task.node_id).filter(|_| !has_ended(task));
     let state = ago(&capitalised(status.state.as_str()), &status.timestamp, style.now)
         + silence.copied().unwrap_or_default();
@@ -171,7 +174,7 @@ pub(crate) const fn has_ended(task: &Task) -> bool {
     matches!(task.status.state, Complete | Shutdown | Failed | Rejected | Remove | Orphaned)
 }
 
-/// `Running 3 minutes ago`
+/// Formats a state with its age, such as `Running 3 minutes ago`.
 fn ago(state: &str, at: &str, now: Timestamp) -> String {
     match human::parse(at) {
         Some(time) => format!("{state} {} ago", human::since(time, now).to_lowercase()),
@@ -186,7 +189,7 @@ fn ports(task: &Task) -> String {
     task.status.port_status.ports.iter().map(shown).collect::<Vec<_>>().join(",")
 }
 
-/// Tables show a pinned image without its digest.
+/// Removes the digest from a pinned image name, for display in a table.
 pub(crate) fn without_digest(image: &str) -> String {
     image.split('@').next().unwrap_or(image).to_owned()
 }

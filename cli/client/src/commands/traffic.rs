@@ -15,10 +15,16 @@ pub(super) async fn traffic(client: &Client, args: TrafficArgs) -> Result<()> {
     let query = TrafficQuery { route, service, seconds: Some(seconds), until, points: Some(STEPS) };
     let traffic = client.v1(&ROUTE_TRAFFIC, &[]).query(&query).send().await?;
     for node in &traffic.silent_nodes {
-        eprintln!("WARNING: any requests that `{}` has had are missing: {}", node.name, node.error);
+        eprintln!(
+            "WARNING: the requests handled by node `{}` are missing: {}",
+            node.name, node.error
+        );
     }
     if traffic.truncated {
-        eprintln!("WARNING: the quietest routes are missing: name a route, or a `--service`");
+        eprintln!(
+            "WARNING: the routes with the least traffic are omitted: specify a route or \
+             `--service`"
+        );
     }
     if history.format.is_some() {
         return print(&(serde_json::to_string(&traffic).map_err(protocol)? + "\n"));

@@ -77,7 +77,7 @@ fn table(history: &UsageHistory) -> String {
     if rows.len() != 2 || rows[1][1..] != total[1..] {
         rows.push(total);
     }
-    // Only machines have a disk.
+    // Drop the disk column if there is no disk data. Only machines report disk usage.
     if peak(&history.total.disk_total_bytes) == 0 {
         rows.iter_mut().for_each(|row| row.truncate(head.len() - 1));
     }

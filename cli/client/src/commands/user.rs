@@ -117,9 +117,9 @@ fn has_admin_role(identity: &Identity) -> bool {
 
 fn warn_of_what_stays(admin: &str) {
     eprintln!(
-        "WARNING: what `{admin}` created as an admin remains valid: users, tokens, grants, \
-         providers, and logins from invitations that were used. `shoal audit --user {admin}` \
-         shows what it did."
+        "WARNING: everything that `{admin}` created as an admin remains valid: users, tokens, \
+         grants, providers, and logins from invitations that were used. To review its actions, \
+         run `shoal audit --user {admin}`."
     );
 }
 
@@ -137,14 +137,15 @@ async fn stacks_being_deployed(client: &Client, author: &str) -> Vec<String> {
     unfinished.map(|stack| stack.name).collect()
 }
 
-/// The leader checks a deployer's rights again before it releases a service, but not an admin's.
+/// Warns about the unfinished deployments of `author`. The leader checks a deployer's rights again
+/// before it releases each service, but an admin's deployment continues unchecked.
 fn warn_of_deployments(author: &str, was_admin: bool, stacks: &[String]) {
     for stack in stacks {
         let outlook = if was_admin {
             format!("It continues, unless you stop it with `shoal stack abort {stack}`.")
         } else {
             format!(
-                "Services that still wait in it will not get the new version. \
+                "Services that are still waiting in that deployment will not get the new version. \
                  `shoal stack wait {stack}` shows how it ends."
             )
         };
@@ -241,7 +242,7 @@ pub(super) async fn warn_of_old_logins(client: &Client) {
     for list in [&USERS, &TOKENS] {
         match retry(client, || client.v1(list, &[]).send()).await {
             Ok(all) => names.extend(all.into_iter().map(|found| found.name)),
-            // A cluster of an older version has no users.
+            // An older cluster does not support users, so there is nothing to list.
             Err(error)
                 if error.is_not_found() || error.code() == Some(ErrorCode::FailedPrecondition) => {}
             Err(_) => names.push("(the list could not be read)".to_owned()),
@@ -249,10 +250,9 @@ pub(super) async fn warn_of_old_logins(client: &Client) {
     }
     if !names.is_empty() {
         eprintln!(
-            "WARNING: users, tokens and grants are as they were in the restored state, so \
-             whatever was removed since then works again: {}\n\
-             Check `shoal user ls` and `shoal token ls`. `shoal access close` blocks all logins \
-             in the meantime.",
+            "WARNING: users, tokens and grants are as they were in the restored state, so any \
+             that were removed since then are valid again: {}\nCheck `shoal user ls` and `shoal \
+             token ls`. To block all logins in the meantime, run `shoal access close`.",
             names.join(", ")
         );
     }

@@ -22,7 +22,8 @@ pub(crate) const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How a client verifies an access port's identity, and logs in to it.
 #[derive(Clone)]
 pub(crate) enum PortAccess {
-    /// Without a login, at a host name whose certificate this computer's own CAs verify.
+    /// The client does not log in, and verifies the certificate for the host name with this
+    /// computer's trusted CAs.
     Public,
     /// The port is recognised by this pin. The client logs in with the endpoint's certificate, if
     /// there is one.
@@ -40,7 +41,7 @@ impl PortAccess {
         }
     }
 
-    /// The value of `Authorization`.
+    /// Returns the value of the `Authorization` header, if the client logs in with a token.
     pub(super) fn bearer(&self) -> Result<Option<HeaderValue>> {
         let Self::Token(token) = self else { return Ok(None) };
         let mut value =
@@ -67,8 +68,8 @@ impl PortAccess {
 
 fn malformed() -> CliError {
     CliError::Refused(format!(
-        "this is not a complete token: `{TOKEN_VARIABLE}` takes the line that `shoal token \
-         create` has printed, which begins with `shoal_`"
+        "this is not a complete token: set `{TOKEN_VARIABLE}` to the line that `shoal token \
+         create` printed, which begins with `shoal_`"
     ))
 }
 

@@ -12,13 +12,14 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The configuration directory. The first call decides; `given` is the flag `--config`.
+/// Returns the configuration directory. `given` is the value of `--config`. The result of the first
+/// call is cached, and later calls return it.
 pub(crate) fn choose_dir(given: Option<&Path>) -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
         let named = given.map(PathBuf::from).or(variable("DOCKER_CONFIG").map(PathBuf::from));
-        // Never the working directory: its files are untrusted, and the settings name programs to
-        // run.
+        // Never fall back to the working directory: its files are untrusted, and the settings can
+        // name programs to run.
         let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/".to_owned()));
         named.unwrap_or_else(|| home().join(".docker"))
     })

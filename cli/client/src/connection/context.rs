@@ -1,4 +1,5 @@
-//! Named daemons, in the store that Docker's client and its plugins use too.
+//! Contexts: named daemon endpoints. They are kept in the same store that Docker's client and its
+//! plugins use.
 
 use super::access_port::PortAccess;
 use super::config;
@@ -116,7 +117,8 @@ impl Context {
         self
     }
 
-    /// Certificates are written first, so that a context is never visible without them.
+    /// Saves the context under `name`. The certificates are written first, so that a context is
+    /// never visible without them.
     pub(crate) fn save_as(mut self, name: &str) -> Result<()> {
         for file in tls::FILES {
             let path = certificates(name).join(file);
@@ -165,7 +167,7 @@ pub(crate) fn remove(name: &str) -> Result<()> {
     dirs.iter().try_for_each(|dir| removed(std::fs::remove_dir_all(dir), dir))
 }
 
-/// Reads a `meta.json`, whose `Metadata` and `Endpoints` can then be written to.
+/// Parses a `meta.json`, and ensures that its `Metadata` and `Endpoints` can be written to.
 pub(crate) fn parse_meta(bytes: &[u8]) -> io::Result<Value> {
     let meta: Value = serde_json::from_slice(bytes)?;
     let described = meta["Metadata"].is_object() || meta["Metadata"].is_null();

@@ -36,7 +36,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// Opens a connection to the daemon that runs in this same process.
 pub(crate) type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
 
-/// A daemon as the user names it.
+/// A daemon's address and connection settings, as the user has given them.
 pub(crate) struct Endpoint {
     pub(crate) host: String,
     /// The TLS files, which are only used for TCP.
@@ -98,7 +98,7 @@ struct PortLogin {
 /// The connection that the next request uses.
 enum Next {
     Idle(SendRequest<Body>),
-    /// A new connection. Only ssh has slots.
+    /// A new connection. It has a session slot only if the transport is ssh.
     New(Option<Slot>),
 }
 
@@ -131,8 +131,8 @@ impl Dialer {
                     name: if name.is_empty() { "localhost" } else { name }.to_owned(),
                     port: port.unwrap_or(if tls.is_some() { 2376 } else { 2375 }),
                     tls: tls.map(|mut config| {
-                        // Proxies with OpenSSL often fail to resume a session that has a client
-                        // certificate.
+                        // Disable TLS session resumption, because proxies that use OpenSSL often
+                        // fail to resume a session that has a client certificate.
                         config.resumption = rustls::client::Resumption::disabled();
                         Arc::new(config).into()
                     }),
@@ -146,7 +146,7 @@ impl Dialer {
     fn at_port(host: &str, login: PortLogin) -> Result<Self> {
         let Some(Link { authority, .. }) = Link::parse(host) else {
             return Err(CliError::Usage(format!(
-                "a login is for a cluster's access port, and `{host}` is not one: set SHOAL_HOST \
+                "`{host}` is not a cluster's access port, which a login requires: set SHOAL_HOST \
                  to tcp://HOST:PORT, or unset {TOKEN_VARIABLE}"
             )));
         };
@@ -173,18 +173,20 @@ impl Dialer {
         }
     }
 
-    /// Reaches a daemon by a remote `command`, which must end in `system dial-stdio`.
+    /// Creates a dialer that runs `command` on the remote machine. The command must end in `system
+    /// dial-stdio`.
     pub(crate) fn through(host: String, login: Login, command: &str) -> Self {
         let relay = Box::new(Relay::new(login, command.to_owned()));
         Self::by(host, Transport::Ssh { relay, client: None })
     }
 
-    /// Reaches the daemon in which this code runs.
+    /// Creates a dialer for the daemon that runs in this same process.
     pub(crate) fn in_daemon(connect: Connect) -> Self {
         Self::by("this manager".to_owned(), Transport::InDaemon(connect))
     }
 
-    /// Reaches the daemon that has started this process, and has given it `session`.
+    /// Creates a dialer for the daemon that started this process. `session` is the socket that the
+    /// daemon has passed to it.
     pub(crate) async fn in_session(session: UnixStream) -> io::Result<Self> {
         let mut session = tokio::io::BufReader::new(session);
         multiplex::greet(&mut session).await?;
@@ -220,8 +222,8 @@ impl Dialer {
         matches!(self.way, Transport::Tcp { .. } | Transport::Port { .. })
     }
 
-    /// If the daemon is reached through `ssh`: the command that runs its machine's client with
-    /// these shell `words`.
+    /// Returns the `ssh` command that runs `shoal` on the daemon's machine, with the shell `words`
+    /// as its arguments. `None` if the daemon is not reached through `ssh`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<Command> {
         let Transport::Ssh { relay, client: Some(client) } = &self.way else { return None };
         Some(relay.remote.login.command(&format!("{client} {words}")))
@@ -287,8 +289,9 @@ impl Dialer {
         }
     }
 
-    /// Negotiates the limit with a ping. With a real request, an older daemon would execute it
-    /// before its response revealed that it ignores the limit.
+    /// Starts HTTP on a connection, and negotiates the limit with a ping. A real request can't be
+    /// used for that, because an older daemon would execute it before its response revealed that
+    /// the limit was ignored.
     async fn begin_http(
         &self,
         slot: Option<Slot>,
@@ -307,7 +310,7 @@ impl Dialer {
         self.authorize(&mut ping);
         let (answer, mut body) = sender.send_request(ping).await.map_err(lost)?.into_parts();
         if !answer.status.is_success() {
-            return Err(failed(format!("it answers a ping with {}", answer.status)));
+            return Err(failed(format!("it responded to a ping with {}", answer.status)));
         }
         if answer.headers.get(LIMIT_HEADER) != Some(&limit) {
             return Err(CliError::Refused(format!(
@@ -340,15 +343,23 @@ impl Dialer {
         let err = err.get_ref()?.downcast_ref::<rustls::Error>()?;
         let is_pinned = matches!(&self.way, Transport::Port { login, .. } if login.is_pinned);
         Some(match err {
-            rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) if is_pinned => {
-                "the server is not the cluster that this login is for: check the address, or, if the \
-                 cluster's root was replaced, ask an admin for a new invitation or token"
+            rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)
+                if is_pinned =>
+            {
+                "the server is not the cluster that this login is for: check the address. If the \
+                 cluster's root CA was replaced, ask an admin for a new invitation or token"
                     .to_owned()
             }
             rustls::Error::InvalidCertificate(_) => {
-                format!("the server's certificate is not trusted ({err}): check the address and this computer's clock")
+                format!(
+                    "the server's certificate is not trusted ({err}): check the address and this \
+                     computer's clock"
+                )
             }
-            _ => format!("a server answers, but not with the daemon's TLS ({err}): check the address and the port"),
+            _ => format!(
+                "a server responds, but not with the daemon's TLS ({err}): check the address and \
+                 the port"
+            ),
         })
     }
 
@@ -388,8 +399,8 @@ fn name_and_port(text: &str) -> Option<(&str, Option<u16>)> {
     (!name.contains('/')).then(|| (name.trim_matches(['[', ']']), port))
 }
 
-/// From `[USER@]HOST[:PORT][/SOCKET]`. No part can become an option of `ssh`, or a command of the
-/// remote shell.
+/// Parses `[USER@]HOST[:PORT][/SOCKET]`. No part of the text can be interpreted as an `ssh` option,
+/// or as a command of the remote shell.
 ///
 /// Returns the arguments that name the machine, and the remote client with its flags.
 fn ssh_arguments(text: &str) -> Option<(Vec<String>, String)> {

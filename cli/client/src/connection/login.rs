@@ -58,9 +58,9 @@ const OPTIONS: [&str; 9] = [
 /// The ssh login settings for one machine. Equal values share one login, even across processes.
 #[derive(Clone)]
 pub(crate) struct Login {
-    /// The last arguments of `ssh` before the command.
+    /// The `ssh` arguments that identify the machine. They come directly before the remote command.
     place: Vec<String>,
-    /// `ssh` asks nothing, and refuses a host whose key it does not know.
+    /// If set, `ssh` shows no prompts, and refuses a host whose key it does not know.
     pub(super) is_unattended: bool,
 }
 
@@ -70,7 +70,7 @@ impl Login {
         Self { place, is_unattended: false }
     }
 
-    /// The `ssh` that runs a command line of the user's login shell.
+    /// Builds the `ssh` command that runs `line` in the remote user's login shell.
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut ssh = self.ssh();
         ssh.args(&self.place).arg(line);
@@ -107,7 +107,7 @@ impl Login {
 
     fn ssh(&self) -> Command {
         let chosen = config::variable(PERSIST_VARIABLE).and_then(|text| text.parse::<u32>().ok());
-        // For `ssh`, 0 means for ever.
+        // Use at least one second, because `ssh` treats 0 as no limit.
         let seconds = chosen.unwrap_or(PERSIST_SECONDS).max(1);
         let mut ssh = Command::new("ssh");
         ssh.args(OPTIONS).arg(format!("-oControlPersist={seconds}"));
@@ -123,7 +123,7 @@ impl Login {
 /// other users can't access.
 fn control_path() -> Option<String> {
     let user = nix::unistd::geteuid().as_raw();
-    // Not in $TMPDIR, which on macOS is too long for the path of a socket.
+    // Don't use `$TMPDIR`, because on macOS it is too long for a socket path.
     let dir = format!("/tmp/shoal-ssh-{user}");
     // The error is ignored, because the directory may exist already. Whoever has made it, its owner
     // and mode are checked below.
@@ -157,10 +157,11 @@ impl Tethered {
         Ok(process)
     }
 
-    /// Until it is [tied](Self::tie), the process is not killed, and exits on its own.
+    /// Starts the process without tying it to this one. Until it is [tied](Self::tie), it is not
+    /// killed, and exits on its own.
     pub(super) fn spawn_loose(mut command: Command) -> io::Result<Self> {
-        // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the
-        // signal on.
+        // Block SIGINT in the child. Ctrl-C is sent to all foreground processes, but `run` needs
+        // its ssh connection to survive so that it can forward the signal.
         let interrupt = SigSet::from(Signal::SIGINT);
         // SAFETY: pthread_sigmask(3) may be called between fork and exec.
         unsafe { command.pre_exec(move || Ok(interrupt.thread_block()?)) };
@@ -221,7 +222,8 @@ pub(crate) fn login_failure(said: &[u8]) -> String {
         return text;
     }
     format!(
-        "{text}\nEither no sshd runs there, or a firewall limits logins: `ufw limit` opens again after 30 s without one."
+        "{text}\nEither sshd is not running on that host, or a firewall rate-limits logins: `ufw \
+         limit` unblocks after 30 s without a login attempt."
     )
 }
 
@@ -256,7 +258,8 @@ mod tests {
 
     #[test]
     fn the_socket_of_a_login_fits_the_limit_of_macos() {
-        // `ssh` puts 40 characters in the place of `%C`, and adds 17 while it makes the socket.
+        // The path must fit in a socket address. `ssh` expands `%C` to 40 characters, and appends
+        // 17 more while it creates the socket.
         assert!(control_path().unwrap().len() - 2 + 40 + 17 < 104);
     }
 

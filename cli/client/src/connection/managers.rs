@@ -58,7 +58,7 @@ pub(crate) struct Managers {
     home: Arc<Dialer>,
     /// Whether the context's own machine turned out to belong to another cluster.
     is_home_foreign: OnceCell<bool>,
-    /// `None` until the first search has succeeded.
+    /// The manager that requests are sent to. `None` until the first search has succeeded.
     current: watch::Sender<Option<Arc<Dialer>>>,
     state: Mutex<State>,
 }
@@ -154,7 +154,9 @@ impl Managers {
         let answer = if only_reads {
             join(is_foreign, machine.send(request, limit)).await.1
         } else if is_foreign.await {
-            return Err(CliError::refused("nothing was changed on a machine of another cluster"));
+            return Err(CliError::refused(
+                "this machine belongs to another cluster, so nothing was changed",
+            ));
         } else {
             machine.send(request, limit).await
         };
@@ -220,16 +222,16 @@ impl Managers {
         let Entry { name, host, .. } = other?;
         if self.home.is_access_port() {
             return Some(format!(
-                "This command applies to one machine, so no other manager is tried. `shoal \
-                 context update {} --docker host={host}` moves the context to another manager.",
+                "This command applies to one machine, so no other manager is tried. To point the \
+                 context at another manager, run `shoal context update {} --docker host={host}`.",
                 self.context
             ))
             .filter(|_| self.context != super::context::DEFAULT);
         }
         Some(format!(
-            "This command applies to one machine, so no other manager is tried. `--host {host}` \
-             asks `{name}`, and `shoal context update {} --docker host={host}` moves the context \
-             there.",
+            "This command applies to one machine, so no other manager is tried. Use `--host \
+             {host}` to run it on `{name}`, or `shoal context update {} --docker host={host}` to \
+             point the context at that manager.",
             self.context
         ))
     }
@@ -253,7 +255,8 @@ impl Managers {
     pub(crate) async fn mind_home(&self, has_answered: &AtomicBool) {
         let Some(way_out) = self.way_out() else { return };
         tokio::time::sleep(PATIENCE).await;
-        // The request may be one that takes long, such as `stop`.
+        // Ping the machine before warning, because the request may just be a slow one, such as
+        // `stop`.
         if !has_answered.load(Ordering::Relaxed)
             && tokio::time::timeout(PATIENCE, ping(&self.home)).await.is_err()
         {
@@ -379,10 +382,10 @@ impl Managers {
         let manager = Arc::clone(&candidates[index]);
         if index > 0 {
             let why =
-                failures.get(&0).map_or_else(|| "it does not answer in time".to_owned(), reason);
+                failures.get(&0).map_or_else(|| "it does not respond in time".to_owned(), reason);
             let first = roster.name_of(&candidates[0].host);
-            // The message of `ssh` about a changed host key is long, and its last line has the
-            // result.
+            // Keep only the last lines of the reason. The message of `ssh` about a changed host key
+            // is long, and its last line has the result.
             let lines = Vec::from_iter(why.lines());
             let why = lines[lines.len().saturating_sub(REASON_LINES_MAX)..].join("\n");
             let second = roster.name_of(&manager.host);
@@ -403,8 +406,8 @@ impl Managers {
         Ok(manager)
     }
 
-    /// The current manager comes first, so that a command keeps using the same manager for as long
-    /// as it works.
+    /// Returns the managers to try. The current manager comes first, so that a command keeps using
+    /// it for as long as it works.
     fn candidates(&self, roster: &Roster) -> Vec<Arc<Dialer>> {
         let mut candidates = Vec::from_iter(self.current());
         let mut state = self.state.lock();
@@ -486,7 +489,7 @@ impl Origin {
         let chunk = tokio::select! {
             biased;
             () = origin.managers.left(&origin.manager) => {
-                return Some((Err(io::Error::other("the manager has stopped answering")), None));
+                return Some((Err(io::Error::other("the manager has stopped responding")), None));
             }
             chunk = chunks.next() => chunk?,
         };

@@ -26,7 +26,8 @@ use tokio::io::{
     ReadBuf,
 };
 
-/// Released clients send exactly these bytes, so they never change.
+/// The request with which a client asks for multiplexing. Released clients send exactly these
+/// bytes, so they must never change.
 const GREETING: &[u8] = b"HEAD /_ping HTTP/1.1\r\nHost: shoal\r\nShoal-Multiplex: h2\r\n\r\n";
 const AGREEMENT: &[u8] = b"HTTP/1.1 101 Switching Protocols\r\n";
 /// The response header that says why the daemon could not be reached for a stream.
@@ -46,7 +47,7 @@ const RESETS_MAX: usize = 10_000;
 /// How long the last bytes of a connection that was dropped may take to arrive.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 
-/// What the other end of a session has answered to the greeting.
+/// The remote end's response to the greeting.
 #[derive(Debug, PartialEq)]
 pub(super) enum Answer {
     Multiplexed,
@@ -56,7 +57,7 @@ pub(super) enum Answer {
     Noise(String),
 }
 
-/// The client's first exchange in a session.
+/// Sends the greeting at the start of a session, and reads the response.
 pub(super) async fn greet(session: &mut BufReader<impl Stream>) -> io::Result<Answer> {
     session.write_all(GREETING).await?;
     session.flush().await?;
@@ -78,7 +79,7 @@ pub(super) async fn greet(session: &mut BufReader<impl Stream>) -> io::Result<An
 pub(super) struct Multiplexer(SendRequest<Bytes>);
 
 impl Multiplexer {
-    /// For a session that has answered [`Answer::Multiplexed`].
+    /// Starts multiplexing on a session whose response to the greeting was [`Answer::Multiplexed`].
     pub(super) async fn start(session: Box<dyn Stream>) -> io::Result<Self> {
         let mut builder = h2::client::Builder::new();
         builder
@@ -95,8 +96,8 @@ impl Multiplexer {
         Ok(Self(sender))
     }
 
-    /// Fails if the session has ended. If the daemon can't be reached, reading fails with
-    /// [`Unreached`].
+    /// Opens a new stream to the daemon. Fails if the session has ended. If the daemon can't be
+    /// reached, reading from the stream fails with [`Unreached`].
     pub(super) async fn open(&mut self) -> io::Result<Box<dyn Stream>> {
         let mut request = Request::new(());
         *request.method_mut() = Method::POST;
@@ -172,7 +173,8 @@ async fn carry(
     let mut writer = Writer::new(respond.send_response(response, false).map_err(lost)?);
     let (mut from_daemon, mut to_daemon) = tokio::io::split(daemon);
     let mut feeding = pin!(async {
-        // The daemon may answer without reading all of the request.
+        // The daemon may respond without reading the whole request, so a failed write is not an
+        // error.
         let mut buffered = BufReader::with_capacity(CHUNK_BYTES as usize, &mut reader);
         drop(tokio::io::copy_buf(&mut buffered, &mut to_daemon).await);
         drop(to_daemon.shutdown().await);
@@ -199,7 +201,8 @@ async fn answer(daemon: &mut (impl AsyncRead + Unpin), writer: &mut Writer) -> i
         };
         match read {
             Ok(count @ 1..) => writer.write_all(&buffer[..count]).await?,
-            // A socket that was closed with unread input reports an error after its last byte.
+            // Treat a read error as EOF, because a socket that was closed with unread input reports
+            // an error after its last byte.
             Ok(_) | Err(_) => return writer.shutdown().await,
         }
     }
@@ -233,7 +236,10 @@ impl ResponseState {
             return Self::Open(response.into_body());
         }
         let cause = response.headers().get(CAUSE_HEADER).and_then(|cause| cause.to_str().ok());
-        Self::Unreached(printable(cause.unwrap_or("no daemon answers there"), CAUSE_CHARS_MAX))
+        Self::Unreached(printable(
+            cause.unwrap_or("no daemon responds on that host"),
+            CAUSE_CHARS_MAX,
+        ))
     }
 }
 
@@ -255,8 +261,8 @@ impl AsyncRead for Reader {
                         return Poll::Ready(Ok(()));
                     };
                     *unread = chunk.map_err(lost)?;
-                    // It fails only on a stream that has ended, which needs no more flow-control
-                    // capacity.
+                    // Ignore the error: the call fails only on a stream that has ended, which needs
+                    // no more flow-control capacity.
                     drop(stream.flow_control().release_capacity(unread.len()));
                 }
                 ResponseState::Unreached(cause) => {
@@ -271,7 +277,7 @@ impl AsyncRead for Reader {
 }
 
 struct Writer {
-    /// `None` only while the value is dropped.
+    /// Always `Some`, except during `drop`.
     stream: Option<SendStream<Bytes>>,
     has_ended: bool,
 }
@@ -315,7 +321,7 @@ impl AsyncWrite for Writer {
         Poll::Ready(Ok(count))
     }
 
-    /// The session's task sends whatever is written.
+    /// Does nothing, because the session's background task sends all written data without a flush.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -348,7 +354,8 @@ mod tests {
     use tokio::io::{DuplexStream, duplex};
     use tokio::sync::mpsc::{Receiver, channel};
 
-    /// A session, and the daemon's ends of its streams. Without the receiver, the daemon is down.
+    /// A test session. `accepted` receives the daemon's end of each stream, and dropping it
+    /// simulates a daemon that is down.
     struct Session {
         client: Multiplexer,
         accepted: Receiver<DuplexStream>,
@@ -430,7 +437,7 @@ mod tests {
             daemons.push(session.pair().await.1);
         }
         for daemon in &mut daemons {
-            // A write of nothing fails only once the other end is gone.
+            // Wait until the other end has closed. An empty write succeeds until then.
             soon(async {
                 while daemon.write(&[]).await.is_ok() {
                     tokio::time::sleep(Duration::from_millis(10)).await;

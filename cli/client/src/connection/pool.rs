@@ -52,7 +52,7 @@ pub(super) async fn handshake(stream: Box<dyn Stream>) -> hyper::Result<SendRequ
 pub(super) fn failure(host: &str, err: &hyper::Error) -> CliError {
     match (Unreached::behind(err), err.source()) {
         (Some(cause), _) => CliError::Connect { socket: host.to_owned(), cause: cause.to_string() },
-        // Our own files could not be read.
+        // The request body failed, because a local file could not be read.
         (None, Some(cause)) if err.is_user() => CliError::Refused(chain(cause)),
         (None, _) => CliError::Protocol(chain(err)),
     }
@@ -61,14 +61,14 @@ pub(super) fn failure(host: &str, err: &hyper::Error) -> CliError {
 /// The idle connections to one daemon.
 #[derive(Default)]
 pub(super) struct Pool {
-    /// The one that has been idle for longest comes first.
+    /// The idle connections, with the longest-idle one first.
     idle: Mutex<Vec<Idle>>,
     returned: Notify,
 }
 
 struct Idle {
     sender: SendRequest<Body>,
-    /// What the daemon has confirmed on this connection.
+    /// The limit that the daemon has confirmed on this connection.
     limit: Option<Limit>,
     since: Instant,
 }
@@ -81,7 +81,7 @@ impl Pool {
         Some(all.remove(index).sender)
     }
 
-    /// Waits until there is a connection to take.
+    /// Waits until an idle connection is available, and takes it from the pool.
     pub(super) async fn next(&self, limit: Option<Limit>) -> SendRequest<Body> {
         loop {
             let mut returned = pin!(self.returned.notified());

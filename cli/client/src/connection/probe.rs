@@ -100,17 +100,19 @@ async fn probe_port(dialer: &Dialer) -> AttemptOutcome<Option<News>> {
     }
 }
 
-/// The id of the cluster that the daemon is a manager of. `None` if it does not say.
+/// Returns the id of the cluster that the daemon is a manager of, or `None` if the daemon does not
+/// report one.
 pub(super) async fn cluster_id(dialer: &Dialer) -> Option<String> {
     let info = get::<Info>(dialer, "/info").await.ok()??;
     info.swarm.cluster.map(|cluster| cluster.id).filter(|id| !id.is_empty())
 }
 
-/// Why the daemon at `host` is not used, and what to do about it.
+/// Returns the error message for a daemon at `host` that manages a different cluster than the
+/// context's, with a suggested fix.
 pub(super) fn stranger(host: &str, context: &str) -> String {
     format!(
-        "the daemon at {host} is a manager of another cluster than this context's. If you mean that \
-         cluster, run `shoal context update {context} --docker host={host}`"
+        "the daemon at {host} is a manager of a different cluster than the one this context is \
+         for. To use that cluster, run `shoal context update {context} --docker host={host}`"
     )
 }
 
@@ -119,7 +121,8 @@ pub(super) async fn ping(dialer: &Dialer) {
     drop(get::<()>(dialer, "/_ping").await);
 }
 
-/// `None` if the daemon answers with an error, or with something else than was asked for.
+/// Sends a `GET` request and decodes the response. Returns `None` for an error response or an
+/// unexpected body.
 async fn get<T: DeserializeOwned>(dialer: &Dialer, path: &'static str) -> Result<Option<T>> {
     let mut request = Request::new(Body::default());
     *request.uri_mut() = Uri::from_static(path);

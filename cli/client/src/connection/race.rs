@@ -24,7 +24,7 @@ pub(super) enum AttemptOutcome<T> {
     Failed(CliError),
 }
 
-/// The attempts are counted from 0.
+/// The result of a race. Attempts are identified by their index, starting at 0.
 pub(super) struct Race<T> {
     /// The first good attempt to finish, or else the fallback with the lowest index.
     pub(super) winner: Option<(usize, T)>,
@@ -76,8 +76,8 @@ mod tests {
 
     const NEVER: u64 = 3_600_000;
 
-    /// Each attempt is a letter for its outcome, and the milliseconds that it takes. Returns the
-    /// winner and the time.
+    /// Runs a race of fake attempts. Each is given as a letter for its outcome and its duration in
+    /// milliseconds. Returns the winner and the elapsed time.
     async fn run(attempts: &[(char, u64)]) -> (Option<usize>, u128) {
         let attempt = |&(letter, millis): &(char, u64)| {
             let outcome = match letter {

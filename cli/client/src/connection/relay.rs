@@ -29,13 +29,13 @@ pub(super) const SESSIONS_MAX: usize = 8;
 /// long-lived streams. An extra session is then opened, even if that needs a new login.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The pause before the next attempt if the ssh login has worked but the relay has failed, as when
-/// the daemon is down. Requests that have waited together fail together.
+/// the daemon is down. All requests that were waiting for the failed attempt get its error.
 const RELAY_PAUSE: Duration = Duration::from_millis(200);
 /// If `ssh` prints something and then stalls for this long, its output is shown, because it may be
 /// waiting for the user.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// What the clients of 0.1.0 and of Docker print if they may not open the daemon's socket. They
-/// have no distinct exit code for that.
+/// The error text that Docker's client and the 0.1.0 client print if they lack permission to open
+/// the daemon's socket. They have no distinct exit code for that.
 const DENIED: &str = "permission denied while trying to connect";
 /// The start of the advice in a remote client's error. It is cut off, because it is about the
 /// remote computer, and the caller adds its own.
@@ -46,7 +46,8 @@ pub(super) struct Relay {
     pub(super) remote: Remote,
     state: Mutex<State>,
     sessions: Arc<Semaphore>,
-    /// Each plain session holds a clone while it lasts.
+    /// Counts the open plain (not multiplexed) sessions through its reference count. Each such
+    /// session holds a clone.
     plain_sessions: Arc<()>,
 }
 
@@ -106,7 +107,8 @@ impl Relay {
         Arc::strong_count(&self.plain_sessions) > 1
     }
 
-    /// Waits only while the plain sessions are used up.
+    /// Acquires a permit to start a session. This waits only if plain (not multiplexed) sessions
+    /// have used up all permits.
     pub(super) async fn slot(&self) -> Slot {
         loop {
             match timeout(SESSION_WAIT_MAX, Arc::clone(&self.sessions).acquire_owned()).await {
@@ -240,9 +242,9 @@ impl Remote {
     }
 }
 
-/// Why a session has ended before its greeting was answered.
+/// Determines why a session ended before its greeting was answered.
 async fn failure(mut process: Tethered, mut said: Vec<u8>) -> Failure {
-    // A `ProxyCommand` may keep the pipe open.
+    // Read with a timeout, because a `ProxyCommand` may keep the pipe open.
     timeout(LINGER, read_tail(&mut process.child.stderr, &mut said)).await.unwrap_or_default();
     let status = timeout(LINGER, process.wait()).await.ok().and_then(Result::ok);
     if said.is_empty() {
@@ -263,8 +265,8 @@ fn supervise(
     mut process: Tethered,
     holds: Option<(Slot, Arc<()>)>,
 ) -> Box<dyn Stream> {
-    // `ssh` treats a closed connection as EOF on its input only, and would wait forever on an idle
-    // log stream.
+    // Detect when the stream is dropped, so that `ssh` can be ended. `ssh` treats a closed
+    // connection as EOF on its input only, and would wait forever on an idle log stream.
     let (in_use, dropped) = oneshot::channel::<()>();
     shoal_spawn::spawn(async move {
         let mut messages = process.child.stderr.take();

@@ -20,7 +20,8 @@ const MANAGERS_MAX: usize = 9;
 const NAME_CHARS_MAX: usize = 64;
 const REASON_CHARS_MAX: usize = 600;
 
-/// What a context has learnt about its cluster. It is empty until a manager has answered.
+/// A context's stored information about its cluster and managers. It is empty until a manager has
+/// responded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Roster {
@@ -32,9 +33,10 @@ pub(crate) struct Roster {
     /// The node that was last seen at `host`.
     #[serde(rename = "NodeID")]
     pub(crate) node_id: String,
-    /// Whether the context's ssh user is used for every manager. Node labels name the accounts of
-    /// the person who set up the machines. If the context's user differs from its machine's label,
-    /// it is a colleague's context, and that user logs in everywhere.
+    /// Whether the context's ssh user is used for every manager, instead of the users in the node
+    /// labels. The labels name the accounts of whoever set up the machines. If the context's user
+    /// differs from its machine's label, the context belongs to someone else, who logs in as that
+    /// user everywhere.
     keeps_user: bool,
     pub(crate) managers: Vec<Entry>,
 }
@@ -50,22 +52,22 @@ pub(crate) struct Entry {
     pub(crate) host: String,
 }
 
-/// How usable a daemon that has responded is as a manager.
+/// Whether a daemon that has responded can serve as the context's manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ManagerFitness {
     /// A manager of the cluster that reaches a leader.
     Fit,
     /// A manager of the cluster that can't reach a leader. It still reports its last known state.
     Leaderless,
-    /// It runs no manager. The text says why.
+    /// The daemon runs no manager. The text gives the reason.
     NoManager(String),
     /// A manager that is not known to be of this cluster.
     Stranger,
 }
 
 impl Roster {
-    /// A file that is missing, damaged or about another address counts as empty, and the next
-    /// answer replaces it.
+    /// Loads the context's manager list. A file that is missing, damaged or for another address
+    /// counts as empty, and is replaced after the next response from a manager.
     pub(crate) fn load(context: &str, host: &str) -> Self {
         let bytes = std::fs::read(file(context)).unwrap_or_default();
         let stored = serde_json::from_slice::<Self>(&bytes).ok();
@@ -76,8 +78,8 @@ impl Roster {
         Self { host: host.to_owned(), ..Self::default() }
     }
 
-    /// Never fails a command: the settings may be read-only, or the context may just have been
-    /// changed or removed.
+    /// Saves the list. Errors are ignored, because the settings may be read-only, or the context
+    /// may just have been changed or removed.
     pub(crate) fn save(&self, context: &str) {
         if !Context::load(context).is_ok_and(|stored| stored.endpoint().host == self.host) {
             return;
@@ -197,10 +199,10 @@ fn file(context: &str) -> PathBuf {
 fn why_no_manager(info: &SwarmInfo) -> String {
     match info.local_node_state.as_str() {
         "locked" => "it is locked: run `shoal swarm unlock` there".to_owned(),
-        "inactive" => "it is in no cluster".to_owned(),
+        "inactive" => "it is not part of a cluster".to_owned(),
         "pending" => "it is still connecting to its cluster".to_owned(),
         _ if !info.error.is_empty() => printable(&info.error, REASON_CHARS_MAX),
-        _ => "it runs no manager".to_owned(),
+        _ => "it is not a manager".to_owned(),
     }
 }
 

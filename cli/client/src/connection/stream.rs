@@ -15,7 +15,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(super) struct Unreached(pub(super) String);
 
 impl Unreached {
-    /// Looks among the causes of `error`.
+    /// Searches `error` and its chain of sources for an error of this type.
     pub(super) fn behind<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Self> {
         std::iter::successors(Some(error), |&error| error.source())
             .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Self>())

@@ -98,7 +98,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     all.map_err(io::Error::other).map_err(CliError::file("read the certificate", path))
 }
 
-/// `--tls` without `--tlsverify`. Any key is accepted, so a signature by it would prove nothing.
+/// The verifier for `--tls` without `--tlsverify`. It accepts any server key, so verifying a
+/// signature by that key would prove nothing.
 #[derive(Debug)]
 struct AcceptAnyServer(Vec<SignatureScheme>);
 

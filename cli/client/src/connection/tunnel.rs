@@ -8,8 +8,8 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// If the tunnel breaks, reads fail with an error, so that this can't be mistaken for the end of a
-/// program's output.
+/// Wraps the tunnel `carrier` as a plain connection. If the tunnel breaks, reads fail with an
+/// error, so that the break can't be mistaken for the end of a program's output.
 pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
     let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
     let (failure, mut failed) = oneshot::channel();
@@ -18,7 +18,8 @@ pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
         // A program may exit without reading all of its input. Its output is still complete in that
         // case.
         if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
-            // Send before `theirs` is dropped, which ends the reading. The receiver may be gone.
+            // Send the error before `theirs` is dropped, because the reader sees EOF at that point.
+            // The send fails harmlessly if the receiver is gone.
             drop(failure.send(io::Error::other("the connection to the task was lost")));
         }
     });

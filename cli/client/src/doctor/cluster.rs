@@ -31,7 +31,8 @@ pub(super) fn quorum(nodes: &[Node]) -> Finding {
     match (all, away.is_empty()) {
         (_, false) => Check::Quorum.warning(
             format!(
-                "the leader can't reach {}; {spare} more of {all} managers may fail",
+                "the leader can't reach {}; the cluster can tolerate the failure of {spare} more \
+                 of its {all} managers",
                 quoted(away)
             ),
             "bring them back, or replace them with `shoal node demote` and `shoal node promote`",
@@ -40,8 +41,12 @@ pub(super) fn quorum(nodes: &[Node]) -> Finding {
             "there are 2 managers, and the quorum is lost if either fails",
             "add a third with `shoal node promote NODE`, or demote one",
         ),
-        (1, true) => Check::Quorum.ok("1 manager; with 3, one could fail"),
-        (_, true) => Check::Quorum.ok(format!("all {all} managers answer, and {spare} may fail")),
+        (1, true) => {
+            Check::Quorum.ok("1 manager; with 3, the cluster would tolerate the failure of one")
+        }
+        (_, true) => Check::Quorum.ok(format!(
+            "all {all} managers respond; the cluster can tolerate the failure of {spare}"
+        )),
     }
 }
 
@@ -49,12 +54,16 @@ pub(super) fn nodes(nodes: &[Node]) -> Vec<Finding> {
     let away = nodes.iter().filter(|node| node.status.state != NodeState::Ready).map(|node| {
         let name = name(node);
         let state = node.status.state;
-        // A drained node has no tasks, and the state is unknown for a moment after each election.
+        // Two cases are harmless: a drained node has no tasks, and a node's state is briefly
+        // unknown after each election.
         let is_harmless =
             node.spec.availability == Some(Availability::Drain) || state == NodeState::Unknown;
         let finding = Check::Nodes.error(
             format!("`{name}` is {state}"),
-            format!("run `shoal doctor` there; if it is gone for good, `shoal node rm {name}`"),
+            format!(
+                "run `shoal doctor` on that node; if it is gone for good, run `shoal node rm \
+                 {name}`"
+            ),
         );
         Finding { status: if is_harmless { Status::Warning } else { Status::Error }, ..finding }
     });
@@ -74,13 +83,13 @@ pub(super) fn programs(nodes: &[Node], needs: Needs) -> Vec<Finding> {
         missing.map(|program| {
             Check::Programs.warning(
                 format!("`{}` lacks {}, which {} need", name(node), program.name, program.purpose),
-                format!("run `apt install {}` there", program.package),
+                format!("run `apt install {}` on that node", program.package),
             )
         })
     });
     Check::Programs.ok_unless(
         lacks.collect(),
-        "every node has the programs that the cluster's backups and copies need",
+        "every node has the programs that the cluster's backups and standby copies need",
     )
 }
 
@@ -115,13 +124,15 @@ pub(super) fn cloud_metadata(cluster: &Swarm) -> Finding {
         }
         None => Check::Metadata.warning(
             "every task can reach the cloud's metadata service, which often holds the machine's credentials",
-            "once all nodes are upgraded, run `shoal svc update --cloud-metadata SERVICE` for those that need \
-             it, and then `shoal swarm update --cloud-metadata closed`; `open` keeps it as it is",
+            "once all nodes are upgraded, run `shoal svc update --cloud-metadata SERVICE` for \
+             each service that needs it, and then `shoal swarm update --cloud-metadata closed`; \
+             or set `open` to keep the current behavior",
         ),
     }
 }
 
-/// `None` during a rotation, when there are two roots. The daemon's warnings report on that.
+/// Checks the expiry of the root certificate. Returns `None` during a rotation, when there are two
+/// roots. The daemon's warnings cover that case.
 pub(super) fn root_certificate(cluster: &Swarm, now: Timestamp) -> Option<Finding> {
     let der = shoal_transport::import::certificate(&cluster.tls_info.trust_root).ok()?;
     Some(root_validity(shoal_transport::import::not_after(&der)?, now))
@@ -147,8 +158,8 @@ mod tests {
     use crate::doctor::report::statuses;
     use shoal_wire::docker::node::ManagerStatus;
 
-    /// One letter for each node: `M` a manager, `W` a worker, in lower case if down, and `d` down
-    /// and drained.
+    /// Builds a node list from one letter per node: `M` is a manager and `W` a worker, in lower
+    /// case if the node is down. `d` is a node that is down and drained.
     fn cluster(letters: &str) -> Vec<Node> {
         let node = |(number, letter): (usize, char)| {
             let mut node = Node { id: format!("n{number}"), ..Node::default() };
@@ -172,9 +183,13 @@ mod tests {
         for (letters, status, words) in [
             ("MWw", Status::Ok, "1 manager"),
             ("MMW", Status::Warning, "if either fails"),
-            ("MMMM", Status::Ok, "1 may fail"),
-            ("MmM", Status::Warning, "can't reach `n1`; 0 more of 3"),
-            ("MMMMm", Status::Warning, "1 more of 5"),
+            ("MMMM", Status::Ok, "tolerate the failure of 1"),
+            (
+                "MmM",
+                Status::Warning,
+                "`n1`; the cluster can tolerate the failure of 0 more of its 3",
+            ),
+            ("MMMMm", Status::Warning, "1 more of its 5"),
         ] {
             let found = quorum(&cluster(letters));
             assert!(found.status == status && found.message.contains(words), "{letters}: {found}");

@@ -39,7 +39,7 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
         (CliError::Connect { socket, .. }, Some(Examination { has_run: false, .. }))
             if socket.ends_with(crate::connection::SHOAL_SOCKET) =>
         {
-            Check::Daemon.skipped("Shoal has not run here yet; `shoal install` sets it up")
+            Check::Daemon.skipped("Shoal has not run here yet; set it up with `shoal install`")
         }
         // The client-only binary has no local daemon that could be restarted.
         (CliError::Connect { socket, .. }, None) if socket.starts_with("unix://") => {
@@ -52,13 +52,14 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
             Check::Daemon.skipped("only root and the group of its socket may use the daemon")
         }
         _ => Check::Daemon.error(
-            format!("the daemon does not answer: {}", text(error)),
+            format!("the daemon does not respond: {}", text(error)),
             format!("run `systemctl restart shoal`; if that fails, {READ_LOG}"),
         ),
     }
 }
 
-/// The daemon's warnings, its membership, and the checks of the cluster.
+/// Returns the findings for the daemon's warnings, its cluster membership, and the cluster's
+/// checks.
 pub(super) async fn check(client: &Client, info: &Info, now: Timestamp) -> Vec<Finding> {
     let mut found = vec![membership(&info.swarm, &info.shoal_version)];
     if info.swarm.control_available {
@@ -84,9 +85,10 @@ fn membership(swarm: &SwarmInfo, version: &str) -> Finding {
         "locked" => Check::Daemon.error("this manager is locked", "run `shoal swarm unlock`"),
         "pending" => Check::Daemon.warning(
             "the node is still joining or resuming its cluster",
-            format!("if that lasts, allow UDP 2377 to the managers; {READ_LOG}"),
+            format!("if this persists, allow UDP 2377 to the managers; {READ_LOG}"),
         ),
-        // The error of a running manager is about the quorum, which has its own check.
+        // Ignore the error that a running manager reports. It concerns the quorum, which has its
+        // own check.
         _ if swarm.control_available => runs("as a manager"),
         _ if swarm.error.is_empty() => runs("as a worker"),
         _ => Check::Daemon.finding(Status::Error, &swarm.error),

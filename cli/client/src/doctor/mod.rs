@@ -26,7 +26,8 @@ use std::time::SystemTime;
 /// Exit code if a finding is an error.
 const EXIT_ERRORS: u8 = 1;
 
-/// `examine` is `None` in the client-only binary, whose machine runs no daemon.
+/// Runs `shoal doctor`. `examine` checks the local machine, and is `None` in the client-only
+/// binary, whose machine runs no daemon.
 pub(crate) async fn run(
     flags: &GlobalFlags,
     args: DoctorArgs,
@@ -60,14 +61,15 @@ async fn of_daemon(client: &Client, examine: Option<Examine>) -> Result<Report> 
     }
 }
 
-/// The machine to check is the daemon's, so `doctor` runs there.
+/// Runs `doctor` on the daemon's machine over ssh, since that is the machine to check, and returns
+/// its report.
 async fn through_ssh(mut ssh: tokio::process::Command, client: &Client) -> Result<Report> {
     let output = ssh.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
     let output = output.map_err(CliError::io("run `ssh`"))?.wait_with_output().await;
     let output = output.map_err(CliError::io("run `ssh`"))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let host = &client.dialer.host;
-        let failure = format!("`shoal doctor` at {host} gave no report: {}", output.status);
+        let failure = format!("`shoal doctor` at {host} returned no report: {}", output.status);
         let way_out = client.managers.as_ref().and_then(|managers| managers.way_out());
         CliError::Refused(Vec::from_iter([failure].into_iter().chain(way_out)).join("\n"))
     })

@@ -26,12 +26,13 @@ pub(super) fn paths(check: &MeshCheck) -> Vec<Finding> {
     }
     if found.iter().all(|finding| finding.check != Check::Paths) {
         found.push(match ready.iter().filter(|node| !node.peers.is_empty()).count() {
-            0 if ready.len() > 1 => Check::Paths
-                .skipped("the nodes answer, but share no network yet whose paths could be tested"),
+            0 if ready.len() > 1 => Check::Paths.skipped(
+                "the nodes respond, but share no network yet, so no network paths can be \
+                     tested",
+            ),
             0 => Check::Paths.ok("there is no other node to reach"),
-            count => {
-                Check::Paths.ok(format!("{count} nodes reach all that share a network with them"))
-            }
+            count => Check::Paths
+                .ok(format!("{count} nodes can reach all nodes that share a network with them")),
         });
     }
     found
@@ -58,7 +59,7 @@ fn of_node(node: &NodeCheck) -> Vec<Finding> {
     let late = is_late.then(|| {
         Check::Paths.warning(
             format!("`{name}` has not applied the latest state of the networks"),
-            "if that lasts, `journalctl -u shoal` there says why",
+            "if this persists, check `journalctl -u shoal` on that node",
         )
     });
     let closed = node.firewall_warnings.iter();
@@ -112,7 +113,8 @@ mod tests {
     use crate::doctor::report::{Status, statuses};
     use shoal_wire::v1::mesh::WireGuard;
 
-    /// The nodes `a`, `b` and `c`, in which each path to and from `b` is of this kind.
+    /// Builds a check result for the nodes `a`, `b` and `c`, in which every path to and from `b` is
+    /// `path_of_b`.
     fn mesh(path_of_b: PeerPath) -> MeshCheck {
         let all = ["a", "b", "c"];
         let node = |name: &str| NodeCheck {

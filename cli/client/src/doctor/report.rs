@@ -1,4 +1,4 @@
-//! What `doctor` has found, for people and as JSON.
+//! The findings of `doctor`, and their output as text and as JSON.
 
 use serde::{Deserialize, Serialize};
 use shoal_wire::v1::word;
@@ -24,7 +24,7 @@ pub struct Finding {
     pub fix: Option<String>,
 }
 
-/// What was examined.
+/// The subject of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Check {
@@ -45,17 +45,17 @@ pub enum Check {
     Certificates,
     Paths,
     Metadata,
-    /// A check of a later version, in a report from another machine.
+    /// A check that this version does not know, in a report from a machine with a newer version.
     #[serde(other)]
     Other,
 }
 
-/// How a check has ended, from good to bad.
+/// The result of a check, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
     Ok,
-    /// It could not be done here, or not by this user.
+    /// The check could not run on this machine, or not as this user.
     Skipped,
     /// Shoal works, but something is limited or at risk.
     Warning,
@@ -63,7 +63,7 @@ pub enum Status {
     Error,
 }
 
-/// What was found on the machine that runs the command.
+/// The results of checking the machine that runs the command.
 #[derive(Debug)]
 pub struct Examination {
     pub findings: Vec<Finding>,
@@ -100,7 +100,7 @@ impl Report {
 }
 
 impl Check {
-    /// Nothing is to be done.
+    /// Returns a finding for a check that has passed.
     pub fn ok(self, message: impl Into<String>) -> Finding {
         self.finding(Status::Ok, message)
     }
@@ -110,12 +110,12 @@ impl Check {
         self.finding(Status::Skipped, reason)
     }
 
-    /// Something is limited or at risk.
+    /// Returns a warning: something is limited or at risk.
     pub fn warning(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Warning, message) }
     }
 
-    /// Something does not work.
+    /// Returns an error finding: something does not work.
     pub fn error(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
         Finding { fix: Some(fix.into()), ..self.finding(Status::Error, message) }
     }

@@ -46,7 +46,7 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
     let cluster = Cluster::open(flags).await?;
     let mut machines = Vec::<Machine>::new();
     let mut errors = Vec::new();
-    // One login at a time, because ssh may ask questions.
+    // Log in to one machine at a time, because `ssh` may prompt the user.
     for destination in &args.destinations {
         match Machine::connect(destination, &destination.host).await {
             Ok(machine) if machines.iter().any(|machine| machine.destination() == destination) => {
@@ -133,7 +133,7 @@ pub(super) async fn add_one(
         cluster.remember(&node.id, machine.destination()).await?;
     }
     if role == Role::Manager && !is_manager {
-        let hint = format!("`shoal node promote {}` makes it a manager", node.id);
+        let hint = format!("to make it a manager, run `shoal node promote {}`", node.id);
         return Err(CliError::Refused(format!("it is already a worker: {hint}")));
     }
     if role == Role::Manager {
@@ -144,14 +144,15 @@ pub(super) async fn add_one(
     wait_for("the node to be ready", READY_MAX, async || {
         let node = cluster.node(&node.id).await?;
         if is_manager && !is_reachable_manager(&node) {
-            return Err(CliError::refused("the leader does not reach it: open its UDP port 2377"));
+            return Err(CliError::refused("the leader can't reach it: open its UDP port 2377"));
         }
         absence(&node).map_or(Ok(node), |problem| Err(CliError::Refused(problem)))
     })
     .await
 }
 
-/// The machine's node. `None` if it is in no cluster, and an error if it is in another.
+/// Returns the machine's node in this cluster, or `None` if the machine is in no cluster. Fails if
+/// it is in another cluster.
 async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
     let info = machine.membership().await?;
     if info.local_node_state == INACTIVE {
@@ -161,17 +162,18 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
     let role = if info.control_available { "manager" } else { "worker" };
     node.map(Some).ok_or_else(|| {
         CliError::Refused(format!(
-            "it is already part of another cluster, as a {role}, or was removed from this one\n\
-             If you meant that cluster, choose its context: see `shoal context ls`.\n\
-             Only if that cluster can do without it, take it out with `shoal --host {} leave --force`, \
-             which keeps its volumes.\n{}",
+            "it is already part of another cluster, as a {role}, or was removed from this one\nIf \
+             you meant that cluster, choose its context: see `shoal context ls`.\nOnly if that \
+             cluster no longer needs this machine, remove it with `shoal --host {} leave \
+             --force`, which keeps its volumes.\n{}",
             machine.destination().url(),
             info.error
         ))
     })
 }
 
-/// A manager that joins at the same time can leave the cluster without a leader for a moment.
+/// Joins the machine to the cluster. A failed join is retried, because a manager that joins at the
+/// same time can leave the cluster without a leader for a moment.
 async fn join(
     cluster: &Cluster,
     machine: &Machine,
@@ -197,7 +199,8 @@ async fn join(
             Err(CliError::Daemon { code: ErrorCode::Unavailable, message, .. }) => {
                 if Instant::now() >= end {
                     let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
-                    let hint = format!("check that it may reach UDP port {port} of {host}");
+                    let hint =
+                        format!("check that the machine can reach UDP port {port} of {host}");
                     return Err(CliError::Refused(format!("{message}\n{hint}")));
                 }
                 Ok(Look::Pending)
@@ -237,8 +240,8 @@ pub(super) async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> 
         match blocked_paths(&check, added).join("\n") {
             blocked if blocked.is_empty() => Ok(()),
             blocked => Err(CliError::Refused(format!(
-                "some are blocked. Open these ports, also in your provider's firewall, and run the \
-                 same command again\n{blocked}"
+                "some network paths are blocked. Open these ports, also in your provider's \
+                 firewall, and run the same command again\n{blocked}"
             ))),
         }
     })
@@ -252,7 +255,7 @@ fn blocked_paths(check: &MeshCheck, added: &[Node]) -> Vec<String> {
     let mut blocked = Vec::new();
     for node in check.nodes.iter().filter(is_added) {
         if let Some(error) = &node.error {
-            blocked.push(format!("UDP port 2378 of `{}` gives no answer: {error}", node.name));
+            blocked.push(format!("UDP port 2378 of `{}` does not respond: {error}", node.name));
             continue;
         }
         for other in

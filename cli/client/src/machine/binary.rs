@@ -18,7 +18,7 @@ const ARCHITECTURES: [Architecture; 2] = [
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Architecture {
-    /// As `uname -m` prints it.
+    /// The architecture's name as `uname -m` prints it.
     kernel_name: &'static str,
     /// The architecture's name in release file names.
     release_name: &'static str,
@@ -48,7 +48,8 @@ impl Binaries {
         Ok(Self { named, own_version })
     }
 
-    /// `wanted` is what the machine's `uname -m` prints. This may download the binary.
+    /// Returns the server binary for the architecture `wanted`, as `uname -m` prints it. This may
+    /// download the binary.
     pub(super) async fn for_architecture(&self, wanted: &str) -> Result<&Binary> {
         let known = self.own_version.iter().find(|(known, _)| known.kernel_name == wanted);
         let Some((architecture, found)) = known else {
@@ -99,9 +100,9 @@ async fn find(architecture: Architecture) -> Result<Binary> {
         Binary::new(release.binary(&name).await?, &name)?
     } else {
         return Err(CliError::Refused(format!(
-            "it needs Shoal for Linux on {release_name}, and there is no `{}`\nThis client was built \
-             without the key of a release, so it downloads nothing. Run `cargo xtask install \
-             {release_name}` in Shoal's source, or give `--binary FILE`",
+            "it needs Shoal for Linux on {release_name}, and there is no `{}`\nThis client was \
+             built without a release signing key, so it can't download the binary. Run `cargo \
+             xtask install {release_name}` in Shoal's source, or use `--binary FILE`",
             beside.display()
         )));
     };

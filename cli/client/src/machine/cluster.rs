@@ -22,16 +22,16 @@ const NAME_CHARS_MAX: usize = 64;
 
 pub(super) struct Cluster {
     pub(super) client: Client,
-    /// The node that answers `client`.
+    /// The id of the node that `client` is connected to.
     pub(super) node_id: String,
     /// The machine of that node, if the context goes through ssh.
     pub(super) ssh: Option<Destination>,
 }
 
-/// What is at the address of a node.
+/// The result of logging in to the machine at a node's address.
 pub(super) enum Found {
     Node(Box<Machine>),
-    /// A machine without any node's identity. Nothing may be done there.
+    /// A machine that has no node identity. Commands must not change anything on it.
     NoNode {
         refusal: CliError,
         is_daemon_running: bool,
@@ -39,8 +39,8 @@ pub(super) enum Found {
 }
 
 impl Cluster {
-    /// The command stays with the first manager that responds, because it must know when it is
-    /// restarting the manager that it talks to.
+    /// Connects to the first manager that responds. The command never fails over to another,
+    /// because it must know when it is restarting the manager that it is connected to.
     pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
         let client = Client::new(flags)?.of_cluster().of_one_manager().await?;
         let destination =
@@ -67,7 +67,7 @@ impl Cluster {
         let info = membership(&client).await?;
         if info.local_node_state == LOCKED {
             let text =
-                "the manager is locked: run `shoal swarm unlock`, and then this command again";
+                "the manager is locked: run `shoal swarm unlock`, and then run this command again";
             return Err(CliError::refused(text));
         }
         if !info.control_available {
@@ -96,7 +96,7 @@ impl Cluster {
         Ok(nodes)
     }
 
-    /// By name or id.
+    /// Looks up a node by name or id.
     pub(super) async fn node(&self, name: &str) -> Result<Node> {
         self.retry(async || self.client.get(&["nodes", name]).json().await).await
     }
@@ -156,7 +156,8 @@ impl Cluster {
         self.add_label(id, SSH_LABEL, &destination.to_string()).await
     }
 
-    /// A node that has joined by hand is tried at its address, as the user of the context.
+    /// Returns a node's ssh destination. For a node that was joined manually, this is the node's
+    /// address with the context's ssh user.
     pub(super) fn destination(&self, node: &Node) -> Result<Destination> {
         let user = self.ssh.as_ref().and_then(|ssh| ssh.user.as_deref());
         Destination::of_node(node, user).map_err(|err| {
@@ -182,7 +183,8 @@ impl Cluster {
         let refusal = |what: &str| {
             let hint = how_to_label(node);
             CliError::Refused(format!(
-                "the machine at {destination} is not this node: it is {what}; nothing was done there\n{hint}"
+                "the machine at {destination} is not this node: it is {what}; nothing was changed \
+                 on that machine\n{hint}"
             ))
         };
         match machine.node_id().await? {
@@ -208,7 +210,7 @@ impl Cluster {
     }
 }
 
-/// A node's name for messages. The node chooses it itself.
+/// Returns a node's name for use in messages. The name is untrusted, because the node chooses it.
 pub(super) fn name(node: &Node) -> String {
     let hostname = &node.description.hostname;
     printable(if hostname.is_empty() { &node.id } else { hostname }, NAME_CHARS_MAX)

@@ -6,11 +6,11 @@ use crate::connection::{SHOAL_SOCKET, choice};
 use crate::error::{CliError, Result};
 use crate::installed::{DOCKER_STAND_IN, DOCKER_STAND_IN_PATH};
 
-/// What answers when Docker's client logs in to a machine and runs `docker` there.
+/// The program that runs when Docker's client logs in to a machine and calls `docker` there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answerer {
     StandIn,
-    /// The machine has a Docker of its own, which has to be told of Shoal's socket.
+    /// A real Docker installation, which must be given the path of Shoal's socket.
     Docker,
 }
 
@@ -31,7 +31,7 @@ async fn try_provide(machine: &Machine) -> Result<Answerer> {
          if [ ! -x /usr/bin/docker ] && [ ! -x /snap/bin/docker ] && text | cmp -s - $file; \
          then echo stand-in; fi"
     );
-    let said = machine.run("let Docker's client in", &script).await?;
+    let said = machine.run("set up access for the Docker client", &script).await?;
     Ok(if said.trim() == "stand-in" { Answerer::StandIn } else { Answerer::Docker })
 }
 
@@ -40,8 +40,8 @@ async fn try_provide(machine: &Machine) -> Result<Answerer> {
 pub(super) fn offer(context: &str, url: &str, answerer: Option<Answerer>) -> String {
     if choice::dockers() == context {
         return "This is also the current context of `docker`, whose commands are not meant for a \
-                server. Run `docker context use default`, and then this command again, if you want \
-                `docker --context` to work.\n"
+             server. To make `docker --context` work, run `docker context use default`, and then \
+             run this command again.\n"
             .to_owned();
     }
     let flag = match answerer {
@@ -49,5 +49,8 @@ pub(super) fn offer(context: &str, url: &str, answerer: Option<Answerer>) -> Str
         Some(Answerer::Docker) => format!("--host {url}{SHOAL_SOCKET}"),
         None => return String::new(),
     };
-    format!("`docker` stays as it is. It reaches the cluster with `docker {flag} service ls`.\n")
+    format!(
+        "`docker` is unchanged. To use it with the cluster, run, for example, `docker {flag} \
+         service ls`.\n"
+    )
 }

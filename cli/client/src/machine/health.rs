@@ -17,8 +17,8 @@ use std::time::Duration;
 /// their number is limited.
 const REQUESTS_AT_ONCE_MAX: usize = 6;
 
-/// What was wrong with the cluster before the work began. Only other or larger problems stop the
-/// work.
+/// The cluster's problems before the operation began, each with its size. Only new or larger
+/// problems stop the operation.
 pub(super) struct Baseline(BTreeMap<String, u64>);
 
 impl Baseline {
@@ -59,7 +59,9 @@ pub(super) async fn await_services(
         let found = problems(cluster, &[]).await?;
         let mut lacks = names.iter().map(|name| lack_of_replicas(name));
         match lacks.find(|lack| found.contains_key(lack)) {
-            Some(lack) => Err(CliError::Refused(format!("{lack}: `shoal svc explain` says why"))),
+            Some(lack) => {
+                Err(CliError::Refused(format!("{lack}: run `shoal svc explain` to see why")))
+            }
             None => Ok(()),
         }
     })
@@ -112,7 +114,7 @@ fn broken_paths(check: &MeshCheck) -> Vec<String> {
     let mut found = Vec::new();
     for node in &check.nodes {
         if node.error.is_some() || (node.applied_version.is_none() && node.wanted_version > 0) {
-            found.push(format!("node `{}` does not report on its networks", node.name));
+            found.push(format!("node `{}` does not report the status of its networks", node.name));
         }
         let lost = node.peers.iter().filter(|peer| peer.suspect || peer.path == PeerPath::None);
         found.extend(lost.map(|peer| format!("`{}` does not reach `{}`", node.name, peer.name)));
@@ -137,6 +139,9 @@ pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option
     let loss = what_if(cluster, &node).await?;
     Ok((!loss.keeps_quorum).then(|| {
         let NodeLoss { managers, managers_left, .. } = loss;
-        format!("the quorum would be lost: {managers_left} of {managers} managers would be left, and it takes a majority")
+        format!(
+            "the quorum would be lost: {managers_left} of {managers} managers would be left, but \
+             a majority is required"
+        )
     }))
 }

@@ -123,8 +123,9 @@ impl Plan<'_> {
         }
         let url = self.destination.url();
         Err(CliError::Refused(format!(
-            "it is already part of a cluster. To work with that cluster, run `shoal context create \
-             NAME --docker host={url}`; to take the machine out of it, `shoal --host {url} leave`"
+            "it is already part of a cluster. To work with that cluster, run `shoal context \
+             create NAME --docker host={url}`; to remove the machine from that cluster, run \
+             `shoal --host {url} leave`"
         )))
     }
 }

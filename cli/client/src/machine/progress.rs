@@ -26,7 +26,7 @@ pub(super) fn describe(error: &CliError) -> String {
     match error {
         // A broken ssh connection shows up as an HTTP protocol error.
         CliError::Protocol(cause) => format!(
-            "got no complete answer from the daemon ({cause}): check the connection and the \
+            "got no complete response from the daemon ({cause}): check the connection and the \
              daemon, and run the command again"
         ),
         _ => error.text().unwrap_or_default(),
@@ -40,7 +40,8 @@ fn cleaned(text: &str) -> String {
     lines.filter(|line| !line.is_empty()).take(LINES_MAX).collect::<Vec<_>>().join("\n  ")
 }
 
-/// Repeats `look` until it succeeds. After `limit`, the error has `what` and the last reason.
+/// Calls `look` until it succeeds. After `limit`, fails with an error that contains `what` and the
+/// reason for the last failure.
 pub(super) async fn wait_for<T>(
     what: &str,
     limit: Duration,

@@ -72,7 +72,10 @@ async fn announce_absences(cluster: &Cluster, node: &Node) {
     let lines = match what_if(cluster, node).await {
         Ok(loss) => node_loss::during_reboot(&loss),
         Err(error) => {
-            vec![format!("can't tell which services will be unavailable: {}", describe(&error))]
+            vec![format!(
+                "can't determine which services will be unavailable: {}",
+                describe(&error)
+            )]
         }
     };
     lines.iter().for_each(|line| say(&name(node), line));
@@ -85,8 +88,8 @@ async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()>
     }
     match quorum_loss(cluster, node).await? {
         Some(loss) => Err(CliError::Refused(format!(
-            "{loss}. Add managers or bring them back; or use --force, and the cluster replaces no \
-             task until this machine is back"
+            "{loss}. Add managers or bring them back, or use --force to reboot anyway; without a \
+             quorum, the cluster replaces no task until this machine is back"
         ))),
         None => Ok(()),
     }

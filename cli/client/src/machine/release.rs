@@ -35,7 +35,7 @@ static ORIGIN: [u8; ORIGIN_BYTES] = padded_lines([
     option_env!("SHOAL_RELEASE_URL"),
 ]);
 
-/// The build fails if the lines don't fit.
+/// Joins the lines, and pads them with zeros. Compilation fails if they don't fit.
 const fn padded_lines(lines: [Option<&str>; 3]) -> [u8; ORIGIN_BYTES] {
     let mut padded = [0; ORIGIN_BYTES];
     let mut end = 0;
@@ -65,14 +65,15 @@ pub(super) struct Release {
 enum Flaw {
     #[error("`{CHECKSUMS}` does not have a valid signature of the release's key")]
     Signature,
-    #[error("the signed `{CHECKSUMS}` does not list it, and so belongs to another release")]
+    #[error("the signed `{CHECKSUMS}` does not list this file, so it belongs to another release")]
     Unlisted,
-    #[error("it does not have the checksum that was signed")]
+    #[error("the file does not match the signed checksum")]
     Checksum,
 }
 
 impl Release {
-    /// `None` in a program that was built without a key.
+    /// Returns the release of this client's version, or `None` if the program was built without a
+    /// release key.
     pub(super) fn own() -> Result<Option<Self>> {
         // Without `black_box`, the compiler could constant-fold the text, so that patching it would
         // have no effect.
@@ -108,9 +109,8 @@ impl Release {
         let address = &self.address;
         let refuse = |flaw: Flaw| {
             CliError::Refused(format!(
-                "refusing `{address}/{file}`: {flaw}\n\
-                 The download is damaged or forged, and was not sent to any machine. Try again, \
-                 or give `--binary FILE`"
+                "refusing `{address}/{file}`: {flaw}\nThe download is damaged or forged, and was \
+                 not sent to any machine. Try again, or use `--binary FILE`"
             ))
         };
         say("release", &format!("downloading {address}/{file}"));
@@ -139,13 +139,14 @@ impl Release {
         })?;
         read_url(&url, bytes_max).await.map_err(|error| {
             CliError::Refused(format!(
-                "failed to download `{address}`: {}\nTry again, or give `--binary FILE`",
+                "failed to download `{address}`: {}\nTry again, or use `--binary FILE`",
                 chain(&error)
             ))
         })
     }
 
-    /// The SHA-256 of `file`, in hexadecimal, as the release's key has signed it.
+    /// Returns the SHA-256 of `file` in hexadecimal, from the checksum list that the release key
+    /// has signed.
     fn signed_digest(
         &self,
         checksums: &[u8],

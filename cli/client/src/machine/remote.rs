@@ -43,12 +43,13 @@ const READ_CERTIFICATE: &str = r#"root=$(sed -n 's/.*"data-root" *: *"\([^"]*\)"
 const SETTLE_MAX: Duration = Duration::from_secs(90);
 
 pub(super) struct Machine {
-    /// For messages.
+    /// The machine's name in messages.
     pub(super) name: String,
     /// The machine's properties at the time of the login.
     pub(super) facts: Facts,
     ssh: Ssh,
-    /// Kept, so that all requests share one session.
+    /// The client for the machine's daemon. It is cached, so that all requests share one ssh
+    /// session.
     client: OnceLock<Client>,
 }
 
@@ -89,7 +90,9 @@ impl Machine {
         }
         machine.facts = Facts::parse(&output.stdout);
         if !machine.facts.has_systemd {
-            return Err(CliError::refused("it does not run systemd: install Shoal there manually"));
+            return Err(CliError::refused(
+                "the machine does not run systemd: install Shoal on it manually",
+            ));
         }
         Ok(machine)
     }
@@ -103,7 +106,7 @@ impl Machine {
     }
 
     /// Runs a one-line script as root, and returns its output. In the script, `$shoal` is the
-    /// installed binary. `action` completes "failed to".
+    /// installed binary. An error message starts with "failed to", followed by `action`.
     pub(super) async fn run(&self, action: &str, script: &str) -> Result<String> {
         succeeded(action, self.try_run(script, &[]).await?)
     }
@@ -174,7 +177,8 @@ impl Machine {
     /// Makes the daemon leave its cluster. The cluster must no longer count it as a manager.
     pub(super) async fn leave(&self) -> Result<()> {
         let client = self.client()?;
-        // Without `force`, a former manager would first need its new certificate.
+        // The leave is forced, because a demoted manager would otherwise have to receive its new
+        // certificate first.
         wait_for("the node to leave", SETTLE_MAX, async || {
             if self.membership().await?.local_node_state == INACTIVE {
                 return Ok(());
@@ -210,7 +214,7 @@ impl Machine {
         let mut script = format!("$shoal install{user}");
         let mut has_closed_ports = false;
         if self.facts.is_packaged {
-            self.say("keeping the binary of its package");
+            self.say("keeping the binary that was installed from a package");
         } else {
             let binary = binaries.for_architecture(&self.facts.architecture).await?;
             if !self.runs(binary).await? {
@@ -298,12 +302,16 @@ impl Machine {
         let output = self.try_run(script, &[]).await?;
         let Ok(report) = serde_json::from_str::<Report>(&output.stdout) else {
             let stderr = output.stderr;
-            return Err(CliError::Refused(format!("the binary does not work there\n{stderr}")));
+            return Err(CliError::Refused(format!(
+                "the binary does not work on this machine\n{stderr}"
+            )));
         };
         if report.has_errors() {
             let problems =
                 report.problems().map(ToString::to_string).collect::<Vec<_>>().join("\n");
-            return Err(CliError::Refused(format!("Shoal can't run there yet\n{problems}")));
+            return Err(CliError::Refused(format!(
+                "Shoal can't run on this machine yet\n{problems}"
+            )));
         }
         Ok(report.problems().cloned().collect())
     }

@@ -38,8 +38,8 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
     let ends_cluster = nodes.len() > 1 && nodes.len() == cluster.nodes().await?.len();
     if ends_cluster && !args.force {
         return Err(CliError::refused(
-            "these are all nodes: removing them deletes the cluster's services and secrets. Use \
-             --force to do that",
+            "these are all of the cluster's nodes: removing them deletes the cluster's services \
+             and secrets. Use --force to remove them anyway",
         ));
     }
     if ends_cluster {
@@ -61,7 +61,8 @@ pub(super) async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArg
     remove_machine(cluster, id, args, false).await
 }
 
-/// `ends_cluster`: the other nodes are removed next, so nothing is moved to them.
+/// Removes the node `id` and uninstalls its machine. If `ends_cluster` is set, the other nodes are
+/// removed next, so nothing is moved to them.
 async fn remove_machine(
     cluster: &mut Cluster,
     id: &str,
@@ -76,21 +77,24 @@ async fn remove_machine(
     }
     let machine = machine_of(cluster, &node).await.map_err(|error| {
         CliError::Refused(format!(
-            "{}\nif the machine is gone for good or has left, use `shoal machine replace`, or `shoal node demote` and `shoal node rm`",
+            "{}\nif the machine is permanently lost or has left the cluster, use `shoal machine \
+             replace`, or `shoal node demote` and `shoal node rm`",
             describe(&error)
         ))
     })?;
     let Some(machine) = machine else {
-        say(&name(&node), "no node is there any more, so only its record is removed");
+        say(&name(&node), "the machine is no longer a node, so only the node's record is removed");
         return remove_record(cluster, id).await;
     };
-    // Once the node has left, a later run finds its machine only by the label.
+    // Record the ssh destination in the node's label. Once the node has left, a rerun can find its
+    // machine only by that label.
     cluster.remember(id, machine.destination()).await?;
     let purge = if args.purge { " --purge --force" } else { "" };
     let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
     if others.is_empty() {
-        // A single command, which the machine finishes even if the connection breaks: afterwards
-        // there is no cluster that a second run could query.
+        // Leave and uninstall in a single command, which the machine finishes even if the
+        // connection breaks. A rerun could not finish the job, because no cluster would be left to
+        // query.
         machine.say("deleting the cluster, and uninstalling");
         machine
             .run("uninstall", &format!("{SHOAL} leave --force >/dev/null && {uninstall}"))
@@ -106,12 +110,12 @@ async fn remove_machine(
         cluster.change(id, |spec| spec.availability = Some(Availability::Drain)).await?;
     } else {
         if !machine.facts.is_daemon_running && node.status.state != NodeState::Down {
-            machine.say("its daemon does not run, so this waits until the node counts as down");
+            machine.say("its daemon is not running; waiting until the node is marked as down");
         }
         drain(cluster, id).await?;
         cluster.leave_ingress(&node).await?;
     }
-    // Only a valid id becomes part of a command.
+    // Validate the id, because it is inserted into a shell command.
     let node_id: NodeId = id.parse().map_err(protocol)?;
     let note = format!("echo {node_id} >{LEAVING_FILE} && sync {LEAVING_FILE}");
     machine.run("note the removal", &note).await?;
@@ -156,7 +160,8 @@ pub(super) async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     lead_context_here(cluster, id).await
 }
 
-/// The leader refuses if removing the machine would lose data or interrupt traffic.
+/// Asks the leader whether the machine can be removed. The leader refuses if that would lose data
+/// or interrupt traffic.
 async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
     let removal = MachineRemoval { purge };
     let check = async || cluster.client.v1(&CHECK_REMOVAL, &[id]).body(&removal).send().await;
@@ -167,7 +172,9 @@ async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
 /// Switches to another manager, both for this command and in the user's context.
 async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
     let manager = others.iter().find(|node| is_reachable_manager(node)).ok_or_else(|| {
-        CliError::refused("it is the only manager: first promote another with `shoal node promote`")
+        CliError::refused(
+            "it is the only manager: first promote another node with `shoal node promote`",
+        )
     })?;
     let destination = cluster.destination(manager)?;
     say(&name(manager), &format!("logging in at {destination}"));
@@ -215,7 +222,8 @@ fn forget_context(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The leader refuses a demotion that would cost the quorum, so this comes before any other change.
+/// Demotes the node if it is a manager. Call this before any other change, because the leader
+/// refuses a demotion that would lose the quorum.
 pub(super) async fn demote(cluster: &Cluster, node: &Node) -> Result<()> {
     if node.spec.role == Some(NodeRole::Manager) {
         say(&name(node), "demoting it from manager to worker");
@@ -240,7 +248,7 @@ async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
     say(&name(&node), "moving its tasks to other nodes");
     set().await?;
     let is_down = wait_for("its tasks to stop", DRAIN_MAX, async || {
-        // A node whose daemon is gone never reports the end of its tasks.
+        // Stop waiting if the node is down, because it will never report that its tasks have ended.
         if cluster.node(id).await?.status.state == NodeState::Down {
             return Ok(true);
         }
@@ -259,7 +267,8 @@ async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
     }
     baseline.wait(cluster, id, RECOVERY_MAX).await.map_err(|error| {
         let ways =
-            "`shoal node activate` undoes the drain, and the same command removes the node anyway";
+            "run `shoal node activate` to undo the drain, or repeat this command to remove the \
+             node anyway";
         CliError::Refused(format!("{}\n{ways}", describe(&error)))
     })
 }

@@ -86,7 +86,8 @@ fn if_it_returns(name: &str) -> String {
     )
 }
 
-/// The node that the user means. The new machine may have joined under the same host name already.
+/// Finds the node to replace. If the new machine has already joined under the same host name,
+/// prefers the node that is marked as being replaced, or else the one that is not ready.
 async fn find(cluster: &Cluster, given: &str) -> Result<Node> {
     let mut named = cluster.nodes().await?;
     named.retain(|node| node.description.hostname == given);
@@ -124,7 +125,7 @@ async fn await_outcome(cluster: &Cluster, node: &Node, is_off: bool) -> Result<N
             match node.status.state {
                 NodeState::Unknown => Err(CliError::refused("it is neither ready nor down")),
                 NodeState::Ready if is_off => Err(CliError::refused(
-                    "it answers, so it is not off: leave out `--node-is-off`",
+                    "the node responds, so it is not off: omit `--node-is-off`",
                 )),
                 _ => Ok(node),
             }
@@ -162,22 +163,23 @@ async fn log_in(cluster: &Cluster, old: &Node, destination: &Destination) -> Res
             return error;
         }
         CliError::Refused(format!(
-            "{}\nA reinstalled machine has a new host key. If ssh complains of that, forget the old one \
-             with `ssh-keygen -R HOST`, for the host that it names, and run this command again",
+            "{}\nA reinstalled machine has a new host key. If ssh reports a changed key, remove \
+             the old key with `ssh-keygen -R HOST` (use the host that ssh names), and run this \
+             command again",
             describe(&error)
         ))
     })?;
     if machine.node_id().await?.is_some_and(|id| id.to_string() == old.id) {
         return Err(CliError::Refused(format!(
-            "this machine is still the node `{}`, with all its data: start its daemon, or name another \
-             machine, or reinstall it",
+            "this machine is still the node `{}`, with all its data: start its daemon, specify \
+             another machine, or reinstall this machine",
             name(old)
         )));
     }
     Ok(machine)
 }
 
-/// A replacement to which the user has agreed.
+/// A node replacement that the user has confirmed.
 struct Job<'a> {
     args: &'a ReplaceArgs,
     /// The old node, as it was before this run.
@@ -187,7 +189,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    /// Returns the new node, and what was still on the old one when that was removed.
+    /// Replaces the node. Returns the new node, and what remained on the old node at its removal.
     async fn run(&self, cluster: &mut Cluster, binaries: &Binaries) -> Result<(Node, Replacement)> {
         let Self { args, old, plan, machine } = *self;
         let role = self.role();
@@ -204,7 +206,7 @@ impl Job<'_> {
         let added = add_one(cluster, machine, role, &args.addresses, binaries).await;
         let new = added.map_err(|error| failure(&machine.name, &error))?;
         if new.id == old.id {
-            return Err(CliError::refused("the new machine is this node itself"));
+            return Err(CliError::refused("the new machine is the node that is being replaced"));
         }
         cluster.change(&new.id, |spec| inherit_labels(spec, &old.spec)).await?;
         check_mesh(cluster, std::slice::from_ref(&new)).await?;
@@ -254,7 +256,10 @@ impl Job<'_> {
             return Ok(());
         }
         if self.plan.lost {
-            errors.push("--force continues without that data, and its tasks wait".to_owned());
+            errors.push(
+                "use --force to continue without that data; the tasks that need it will wait"
+                    .to_owned(),
+            );
         }
         Err(CliError::Refused(errors.join("\n")))
     }
@@ -291,7 +296,8 @@ impl Job<'_> {
                 &format!("the new node is not added to any DNS record until you {hint}"),
             );
         } else if new.status.addr != self.old.status.addr {
-            let text = "if a CDN, a NAT or a load balancer leads to the old machine, change that";
+            let text = "if a CDN, a NAT or a load balancer points to the old machine, point it to \
+                 the new machine";
             say(&name(new), text);
         }
         Ok(())

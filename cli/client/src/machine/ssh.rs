@@ -19,7 +19,8 @@ const COMMAND_MAX: Duration = Duration::from_secs(1_800);
 /// their pipe open forever.
 const LAST_WORDS_MAX: Duration = Duration::from_secs(2);
 
-/// Keeps the login open, however long it is idle. If it breaks, the next command logs in again.
+/// An ssh login to one machine. It stays open however long it is idle. If it breaks, the next
+/// command logs in again.
 pub(super) struct Ssh {
     pub(super) destination: Destination,
     pub(super) is_root: bool,
@@ -34,7 +35,7 @@ pub(super) struct Ssh {
 pub(super) struct Output {
     pub(super) succeeded: bool,
     pub(super) stdout: String,
-    /// The last lines.
+    /// The last lines of the command's standard error.
     pub(super) stderr: String,
 }
 
@@ -135,8 +136,8 @@ impl Drop for Ssh {
     }
 }
 
-/// The command line that has `sh` run a script, whatever the login shell is. The script must be one
-/// line.
+/// Returns a command line that runs `script` with `sh`, regardless of the user's login shell. The
+/// script must be one line.
 pub(super) fn shell(script: &str) -> Result<String> {
     let quoted = shlex::try_quote(script).map_err(|err| CliError::Usage(err.to_string()))?;
     Ok(format!("sh -c {quoted}"))

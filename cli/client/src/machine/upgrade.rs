@@ -52,10 +52,9 @@ pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<(
         for (done, turn) in turns.iter().enumerate() {
             turn.take(&cluster, &baseline, monitor).await.map_err(|error| {
                 CliError::Refused(format!(
-                    "{}\n\
-                     The upgrade has stopped after {done} of {} nodes, and the feature level \
-                     stays held. The same command resumes the upgrade; with the old binary, it \
-                     rolls back.",
+                    "{}\nThe upgrade has stopped after {done} of {} nodes, and the feature level \
+                     stays held. Run the same command to resume the upgrade, or run it with the \
+                     old binary to roll back.",
                     failure(&turn.machine.name, &error),
                     turns.len()
                 ))
@@ -74,8 +73,8 @@ struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Changes nothing, so that a node that can't be upgraded is found before the first one is
-    /// touched.
+    /// Checks whether the node needs the upgrade and can be upgraded. It changes nothing, so that
+    /// any obstacle is found before the first node is upgraded.
     async fn of(cluster: &Cluster, node: Node, binaries: &'a Binaries) -> Result<Option<Self>> {
         let machine = cluster.machine(&node).await?;
         let binary = binaries.for_architecture(&machine.facts.architecture).await?;
@@ -84,7 +83,9 @@ impl<'a> Turn<'a> {
             return Ok(None);
         }
         if machine.facts.is_packaged {
-            return Err(CliError::refused("it has Shoal from a package: upgrade that package"));
+            return Err(CliError::refused(
+                "Shoal was installed from a package on this machine: upgrade that package",
+            ));
         }
         Ok(Some(Self { node, machine, binary }))
     }
@@ -144,7 +145,7 @@ impl<'a> Turn<'a> {
         machine.say("watching the node and the services");
         tokio::time::sleep(monitor).await;
         baseline.wait(cluster, &node.id, RECOVERY_MAX).await?;
-        if machine.run("look at the daemon", DAEMON_PID).await? != pid {
+        if machine.run("check the daemon", DAEMON_PID).await? != pid {
             return Err(CliError::refused("the new daemon has crashed: see `journalctl -u shoal`"));
         }
         Ok(())

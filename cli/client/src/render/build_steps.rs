@@ -13,11 +13,11 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// Turns the daemon's messages into text. Times are counted from the start of the build.
 #[derive(Default)]
 pub(crate) struct Steps {
-    /// Rows and columns; `None`: plain lines.
+    /// The terminal's rows and columns. `None` selects plain line-by-line output.
     pub(crate) terminal: Option<(usize, usize)>,
     running: BTreeMap<usize, Step>,
     finished: usize,
-    /// The step of the last plain line.
+    /// The step that printed the last line in plain output.
     shown: Option<usize>,
     /// Permanent lines that the next [`Self::draw`] prints.
     lasting: String,
@@ -34,7 +34,7 @@ struct Step {
     title: String,
     start: Duration,
     is_cached: bool,
-    /// Output without its line break yet.
+    /// The step's incomplete last line of output.
     partial: String,
     tail: VecDeque<String>,
     /// The state of a download.
@@ -42,13 +42,14 @@ struct Step {
 }
 
 impl Steps {
-    /// Takes in one message.
+    /// Updates the state with one progress message from the daemon.
     pub(crate) fn hear(&mut self, message: &Message, now: Duration) {
         let Some((id, ref event)) = message.step else { return };
         match event {
             StepEvent::Platform(name) => self.platform = format!("{name} "),
             StepEvent::Started { of, instruction } => {
-                // Step numbers restart for each platform.
+                // Forget that this step's title was printed, because step numbers restart for each
+                // platform.
                 self.shown = self.shown.filter(|shown| *shown != id);
                 let title = format!("[{}{id}/{of}] {instruction}", self.platform);
                 self.running.insert(id, Step { title, start: now, ..Step::default() });
@@ -91,7 +92,8 @@ impl Steps {
                     .map(|line| self.fitted(&format!(" => => # {line}"), 1)),
             );
         }
-        // The cursor can't go back to a line that has left the screen.
+        // Limit the lines to the terminal's height, because a line that has scrolled off the screen
+        // can't be redrawn.
         lines.truncate(rows.saturating_sub(2));
         let done = self.finished;
         let all = self.finished + self.running.len();
@@ -105,7 +107,7 @@ impl Steps {
         format!("{erase}{}{}\n", std::mem::take(&mut self.lasting), lines.join("\n"))
     }
 
-    /// The last thing to print.
+    /// Marks the steps that are still running as stopped, and returns the final output.
     pub(crate) fn end(mut self, now: Duration) -> String {
         while let Some(&id) = self.running.keys().next() {
             self.finish(id, now, Some("STOPPED"));
@@ -164,8 +166,8 @@ impl Steps {
         self.fitted(&format!(" => {title}"), time.len() + 1) + &time
     }
 
-    /// Exactly `spare` columns narrower than the terminal, and without anything that moves the
-    /// cursor.
+    /// Truncates or pads a line to the terminal's width minus `spare` columns, and removes any
+    /// characters that would move the cursor.
     fn fitted(&self, line: &str, spare: usize) -> String {
         let mut left = self.terminal.map_or(0, |(_, columns)| columns).saturating_sub(spare);
         let mut chars = line.trim_end().rsplit('\r').next().unwrap_or(line).chars();

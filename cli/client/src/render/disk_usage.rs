@@ -63,7 +63,8 @@ pub(crate) fn summary(usage: &DiskUsage, format: Option<&str>) -> Result<String>
     let volumes = measure(&usage.volumes, |it| {
         it.usage_data.as_ref().map_or((false, 0), |data| (data.ref_count > 0, data.size.max(0)))
     });
-    // Only the daemon knows which layers are shared by unused images alone.
+    // Use the daemon's figure for reclaimable space, because only the daemon knows which layers
+    // belong to unused images alone.
     let free_layers = usage.image_usage.as_ref().map(|totals| totals.reclaimable);
     let kinds = [
         ("Images", images, usage.layers_size, free_layers),
@@ -143,7 +144,7 @@ pub(crate) fn volume_row(volume: &Volume) -> Value {
         "Labels": volume.labels,
         "Links": usage.map_or("N/A".to_owned(), |it| it.ref_count.to_string()),
         "Size": precise_size(usage.map_or(-1, |it| it.size)),
-        // Only Docker's CSI volumes have these.
+        // These fields apply only to Docker's CSI volumes.
         "Group": "N/A",
         "Availability": "N/A",
         "Status": "N/A",

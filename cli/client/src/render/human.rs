@@ -41,13 +41,13 @@ fn significant(value: f64, digits: usize) -> String {
     }
 }
 
-/// How long ago a time was, without `ago`.
+/// Formats the time from `then` to `now`, without the word `ago`.
 pub(crate) fn since(then: Timestamp, now: Timestamp) -> String {
     let seconds = u64::try_from(now.seconds() - then.seconds()).unwrap_or(0);
     shoal_units::human_duration(Duration::from_secs(seconds))
 }
 
-/// A time of the API.
+/// Parses an API timestamp.
 pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     Timestamp::from_rfc3339(text)
 }
@@ -58,7 +58,7 @@ pub(crate) fn short_id(id: &str) -> String {
     bare.chars().take(12).collect()
 }
 
-/// A key by which `v2` comes before `v10`.
+/// Returns a sort key for natural order, in which `v2` comes before `v10`.
 pub(crate) fn natural_order(name: &str) -> Vec<u8> {
     let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
     runs.fold(Vec::new(), |mut key, run| {
@@ -70,7 +70,7 @@ pub(crate) fn natural_order(name: &str) -> Vec<u8> {
     })
 }
 
-/// With its first letter in upper case.
+/// Returns the text with its first letter in upper case.
 pub(crate) fn capitalised(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| {

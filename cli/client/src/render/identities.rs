@@ -27,7 +27,7 @@ const LOGIN_COLUMNS: &[Column] = &[
     ("EXPIRES", "Expires"),
 ];
 
-/// Puts each further grant below the first.
+/// The separator between grants, which aligns each one below the first.
 const NEXT_GRANT: &str = "\n         ";
 
 pub(crate) fn users(all: &[Identity], style: &ListStyle<'_>) -> Result<String> {
@@ -52,7 +52,7 @@ fn rows(all: &[Identity]) -> Vec<list::Row> {
     }))
 }
 
-/// Such as `2, and invited`.
+/// Formats the number of logins, and whether an invitation is pending, such as `2, and invited`.
 fn logins(identity: &Identity) -> String {
     let count = |kind| identity.logins.iter().filter(|login| login.kind == kind).count();
     let is_person = identity.kind == IdentityKind::Person;
@@ -64,7 +64,8 @@ fn logins(identity: &Identity) -> String {
     }
 }
 
-/// One identity with the table of its logins. A style of the user's own gets only the table.
+/// Formats one identity, followed by a table of its logins. With a custom output style, only the
+/// table is returned.
 pub(crate) fn details(identity: &Identity, style: &ListStyle<'_>) -> Result<String> {
     let rows = list::rows(identity.logins.iter().map(|login| {
         json!({
@@ -100,7 +101,7 @@ pub(crate) fn caller(me: &Whoami) -> String {
     )
 }
 
-/// Such as `deployer in shop*, with shop.example.com, 8080`.
+/// Formats grants, such as `deployer in shop*, with shop.example.com, 8080`.
 pub(crate) fn grants(all: &[Grant], separator: &str) -> String {
     let one = |Grant { role, stacks, hosts, ports }: &Grant| {
         let mut text = role.to_string();
@@ -119,7 +120,7 @@ pub(crate) fn grants(all: &[Grant], separator: &str) -> String {
     all.iter().map(one).collect::<Vec<_>>().join(separator)
 }
 
-/// `never`, `in 3 days` or `expired`.
+/// Formats an expiry time, such as `never`, `in 3 days` or `expired`.
 pub(crate) fn expiry(at: Option<&str>) -> String {
     let now = Timestamp::from(SystemTime::now());
     match at.and_then(human::parse) {

@@ -101,7 +101,8 @@ pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
     super::list::aligned(lines, 0)
 }
 
-/// Without `now`, sizes and times are exact.
+/// Returns the row for one step of an image's history. If `now` is `None`, sizes and times are
+/// exact instead of human-readable.
 pub(crate) fn history_row(step: &HistoryItem, now: Option<Timestamp>, whole: bool) -> Value {
     let created = Timestamp::from_seconds(step.created);
     let id = step.id.as_str();

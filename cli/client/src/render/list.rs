@@ -24,7 +24,7 @@ pub(crate) struct ListStyle<'a> {
 }
 
 impl<'a> ListStyle<'a> {
-    /// `--format raw` stands for `template`, and with `--quiet` for its first line.
+    /// Replaces `--format raw` with `template`, or with only its first line if `--quiet` is set.
     pub(crate) fn with_raw(mut self, template: &'a str) -> Self {
         if self.format == Some("raw") {
             self.format = self.quiet.and(template.lines().next()).or(Some(template));
@@ -106,7 +106,7 @@ fn table_of_template(
     Ok(aligned(cells.collect(), COLUMN_WIDTH_MIN))
 }
 
-/// `CreatedAt` has the header `CREATED AT`.
+/// Derives a column header from a field name, such as `CREATED AT` from `CreatedAt`.
 fn header_of(field: &str) -> String {
     let words =
         field.as_bytes().chunk_by(|a, b| !(a.is_ascii_lowercase() && b.is_ascii_uppercase()));

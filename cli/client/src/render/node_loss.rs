@@ -1,4 +1,4 @@
-//! The text of `node what-if`, and what `machine reboot` says of the same forecast.
+//! Formats the forecast of a node's loss, for `node what-if` and `machine reboot`.
 
 use super::human;
 use super::plan;
@@ -12,13 +12,13 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let left = loss.managers_left;
     let all = loss.managers;
     let quorum = if loss.only_node {
-        "it is the only server, so nothing runs until it is back or replaced".to_owned()
+        "it is the only node, so nothing runs until it is back or replaced".to_owned()
     } else if loss.keeps_quorum {
         format!("the quorum holds, with {left} of {all} managers")
     } else {
         format!(
-            "the QUORUM IS LOST, with {left} of {all} managers: other tasks keep running, but \
-             none is replaced"
+            "the QUORUM IS LOST, with {left} of {all} managers: other tasks keep running, but no \
+             task is replaced"
         )
     };
     let services = loss.services.iter().filter_map(service);
@@ -29,7 +29,9 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
         [quorum].into_iter().chain(sites).chain(groups).chain(services).chain(volumes).collect();
     lines.extend(loss.other_data.iter().map(|data| format!("{data} IS LOST: it has no backup")));
     if lines.len() == 1 {
-        lines.push("no service loses all replicas, and no volume has its data there".to_owned());
+        lines.push(
+            "no service loses all replicas, and no volume has its data on this node".to_owned(),
+        );
     }
     lines.extend(loss.records.iter().cloned());
     lines.extend(loss.only_manager.then(|| cluster_state(loss, now)));
@@ -40,7 +42,7 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let heading = if planned.is_empty() {
         ""
     } else {
-        "\nWhat the cluster would do with each task, and why one would have to wait:\n"
+        "\nWhat the cluster would do with each task, and why a task would have to wait:\n"
     };
     format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
@@ -102,14 +104,14 @@ fn volume(volume: &LostVolume, now: Timestamp) -> String {
     let copy = volume.copy_node.as_ref().zip(age(&volume.copy_as_of));
     let left = [
         volume.failover_node.as_ref().map(|node| format!("fails over to {node}")),
-        copy.map(|(node, age)| format!("has a copy on {node} that is {age} old")),
+        copy.map(|(node, age)| format!("has a standby copy on {node} that is {age} old")),
         age(&volume.backup_at).map(|age| format!("has a backup that is {age} old")),
     ];
     let is_replicated = volume.member.as_ref().is_some_and(|member| member.declared);
     let left = Vec::from_iter(left.into_iter().flatten()).join(", and ");
     let fate = match left.as_str() {
-        "" if is_replicated => "has no copy and no backup",
-        "" => "IS LOST: it has no copy and no backup",
+        "" if is_replicated => "has no standby copy and no backup",
+        "" => "IS LOST: it has no standby copy and no backup",
         left => left,
     };
     let member = volume.member.as_ref().map(|member| format!("; {}", member.text));
@@ -127,14 +129,14 @@ mod tests {
         let copied =
             LostVolume { copy_node: Some("b".to_owned()), copy_as_of: at(588), ..bare.clone() };
         for (lost, expected) in [
-            (bare.clone(), "volume data IS LOST: it has no copy and no backup"),
+            (bare.clone(), "volume data IS LOST: it has no standby copy and no backup"),
             (
                 LostVolume { backup_at: at(0), ..bare },
                 "volume data has a backup that is 10 minutes old",
             ),
             (
                 LostVolume { failover_node: Some("b".to_owned()), ..copied },
-                "volume data fails over to b, and has a copy on b that is 12 seconds old",
+                "volume data fails over to b, and has a standby copy on b that is 12 seconds old",
             ),
         ] {
             assert_eq!(volume(&lost, Timestamp::from_seconds(600)), expected);

@@ -10,10 +10,10 @@ use shoal_wire::v1::plan::{Action, Change, PlannedTask, ServicePlan, TaskStep};
 use shoal_wire::v1::word;
 use std::time::Duration;
 
-/// Fields in nanoseconds.
+/// The names of the fields that hold a duration in nanoseconds.
 const DURATIONS: [&str; 6] = ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"];
 
-/// One service of an answer of `/shoal/v1/plan`.
+/// Formats one service's plan from a `/shoal/v1/plan` response.
 pub(crate) fn service(plan: &ServicePlan) -> String {
     let action = match plan.action {
         Action::None if plan.tasks.is_empty() => "no change".to_owned(),
@@ -43,7 +43,7 @@ pub(crate) fn service(plan: &ServicePlan) -> String {
     format!("service {}: {action}\n{}", plan.name, lines.collect::<String>())
 }
 
-/// How a service is updated, in up to three lines.
+/// Describes how a service is updated, in up to three lines.
 pub(crate) fn update_rules(rules: &UpdateRules) -> Vec<String> {
     let mut lines = vec![format!("order: {}; on failure: {}", rules.order, rules.failure_action)];
     if rules.awaits_ports {
@@ -61,7 +61,7 @@ pub(crate) fn update_rules(rules: &UpdateRules) -> Vec<String> {
     lines
 }
 
-/// `~ Image: nginx:1 → nginx:2`
+/// Formats one change, such as `~ Image: nginx:1 → nginx:2`.
 pub(crate) fn change(change: &Change) -> String {
     let change = &masking::change(change);
     let name = field(change);
@@ -80,7 +80,7 @@ pub(crate) fn change(change: &Change) -> String {
     }
 }
 
-/// The field of a change, without the parts that most fields share.
+/// Returns the name of the changed field, without common prefixes such as `TaskTemplate.`.
 pub(crate) fn field(change: &Change) -> &str {
     let name = change.field.as_str();
     let name = name.strip_prefix("TaskTemplate.").unwrap_or(name);

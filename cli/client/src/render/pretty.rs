@@ -242,7 +242,7 @@ fn resources(sheet: &mut Sheet, resources: &ResourceRequirements) {
     }
 }
 
-/// An absent value is the empty text.
+/// Formats an optional value. `None` becomes the empty string.
 fn shown(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
@@ -252,7 +252,7 @@ fn spaced<'a>(words: impl Iterator<Item = &'a String>) -> String {
     words.flat_map(|word| [word.as_str(), " "]).collect()
 }
 
-/// `2026-01-02 03:04:05.6 +0000 utc`
+/// Formats a time as Go does: `2026-01-02 03:04:05.6 +0000 utc`.
 fn go_time(at: &str) -> String {
     let at = at.trim_end_matches('Z').replace('T', " ");
     let (whole, fraction) = at.split_once('.').unwrap_or((&at, ""));
@@ -262,7 +262,7 @@ fn go_time(at: &str) -> String {
     }
 }
 
-/// `1m30s`, `500ms`
+/// Formats a duration as Go does, such as `1m30s` or `500ms`.
 pub(super) fn go_duration(ns: i64) -> String {
     let minutes = ns / (60 * NS_PER_S);
     let seconds = (ns % (60 * NS_PER_S)) as f64 / 1e9;

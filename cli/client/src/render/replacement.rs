@@ -1,19 +1,19 @@
-//! What `machine replace` says before it changes anything.
+//! The summary that `machine replace` prints before it changes anything.
 
 use super::{human, volumes};
 use shoal_model::Timestamp;
 use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::replacement::{HeldVolume, Pin, Replacement, Rescue};
 
-/// The node's data, and what becomes of it.
+/// Describes the node's data, and what the replacement will do with it.
 pub(crate) fn text(plan: &Replacement, now: Timestamp) -> String {
     let mut lines = Vec::from_iter(plan.volumes.iter().map(|held| volume(held, plan.lost, now)));
     if lines.is_empty() {
-        lines.push("no volume has its data there".to_owned());
+        lines.push("no volume has its data on this node".to_owned());
     }
     lines.extend(plan.notes.iter().cloned());
     lines.extend(plan.pins.iter().map(pin));
-    let state = if plan.lost { "does not answer. It held" } else { "answers. It holds" };
+    let state = if plan.lost { "does not respond. It held" } else { "responds. It holds" };
     let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
     format!("Node {} {state}:\n{lines}", escaped(&plan.node))
 }
@@ -44,19 +44,22 @@ fn volume(volume: &HeldVolume, is_lost: bool, now: Timestamp) -> String {
         }
         Rescue::Restore => format!("is restored from the backup {loss}"),
         Rescue::Emptied => {
-            "STARTS EMPTY, because it is independent (`--apart`) and has no copy".to_owned()
+            "STARTS EMPTY, because it is independent (`--apart`) and has no standby copy".to_owned()
         }
         Rescue::PerNode => {
             "STARTS EMPTY on the new machine, because its service is global".to_owned()
         }
         Rescue::Stranded if volume.member.as_ref().is_some_and(|member| member.declared) => {
-            "has no usable copy and no backup".to_owned()
+            "has no usable standby copy and no backup".to_owned()
         }
         Rescue::Stranded if is_lost => {
-            "IS LOST: it has no usable copy and no backup; its tasks wait, and do not start empty"
+            "IS LOST: it has no usable standby copy and no backup; its tasks wait instead of \
+             starting with an empty volume"
                 .to_owned()
         }
-        Rescue::Stranded => "STAYS BEHIND; its tasks wait, and do not start empty".to_owned(),
+        Rescue::Stranded => {
+            "STAYS BEHIND; its tasks wait instead of starting with an empty volume".to_owned()
+        }
     };
     let member = volume.member.as_ref().map(|it| format!("; {}", it.text)).unwrap_or_default();
     format!("volume {} ({users}{}) {fate}{member}", volume.name, size.unwrap_or_default())
@@ -85,7 +88,8 @@ mod tests {
         };
         let text = text(&plan, Timestamp::from_seconds(600));
         for part in [
-            "Node a does not answer. It held:\n  volume data (db.1) fails over to b, with the standby copy of ",
+            "Node a does not respond. It held:\n  volume data (db.1) fails over to b, with the \
+             standby copy of ",
             ", 12s ago; what was written since is lost\n  volume uploads (unused) IS LOST",
         ] {
             assert!(text.contains(part), "{text}");

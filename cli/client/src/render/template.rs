@@ -103,8 +103,8 @@ impl Format {
     }
 }
 
-/// Outside of actions `\t` and `\n` become the characters. Inside, the method `.Label` becomes a
-/// function.
+/// Preprocesses a template. Outside of `{{ }}` actions, `\t` and `\n` become a tab and a newline.
+/// Inside them, the method `.Label` becomes a function call.
 fn rewritten(text: &str) -> String {
     text.split_inclusive("}}").fold(String::new(), |out, piece| {
         let (plain, action) = piece.split_at(piece.find("{{").unwrap_or(piece.len()));
@@ -114,8 +114,9 @@ fn rewritten(text: &str) -> String {
     })
 }
 
-/// Docker's templates see Go's names, which differ from those in JSON by case: `ID` for `Id`,
-/// `NanoCPUs` for `NanoCpus`. So a field also gets the spelling that is `named` in the template.
+/// Converts JSON to a template value. Docker's templates use Go's field names, which can differ in
+/// case from the JSON names: `ID` for `Id`, `NanoCPUs` for `NanoCpus`. So each field is also added
+/// under the spelling that the template uses, as listed in `named`.
 fn to_template(value: &Json, null: &Value, named: &[String]) -> Value {
     match value {
         Json::Null => null.clone(),
@@ -150,7 +151,8 @@ fn to_template(value: &Json, null: &Value, named: &[String]) -> Value {
     }
 }
 
-/// Leaves out the spellings that [`to_template`] has added.
+/// Converts a template value back to JSON, without the extra field spellings that [`to_template`]
+/// added.
 fn from_template(value: &Value, named: &[String]) -> Json {
     match value {
         Value::Bool(value) => Json::Bool(*value),

@@ -1,5 +1,5 @@
-//! Docker's templates see the cluster's objects as Go's types: with the fields that the API leaves
-//! out, and with durations.
+//! Makes the cluster's objects look to a template as Docker's Go types do: adds the fields that the
+//! API omits, and formats durations.
 
 use super::pretty::go_duration;
 use crate::json::number;
@@ -17,8 +17,8 @@ enum Kind {
     DurationPointer,
 }
 
-/// Each entry lists the fields that contain an object (none for the top level), a kind, and that
-/// object's fields of this kind.
+/// The fields that may need filling in. Each entry has the names under which a parent object
+/// appears (empty for the top level), a kind, and the parent's fields of that kind.
 const FIELDS: &[(&str, Kind, &str)] = &[
     ("", Kind::Pointer, "PreviousSpec UpdateStatus ServiceStatus JobStatus JobIteration"),
     ("", Kind::Pointer, "ManagerStatus"),
@@ -66,8 +66,8 @@ const FIELDS: &[(&str, Kind, &str)] = &[
     ("Engine", Kind::Map, "Labels"),
 ];
 
-/// Adds the missing fields that `template` has `named` to a service, task, node, secret or config.
-/// Other objects are left unchanged.
+/// Adds to a service, task, node, secret or config the missing fields that `template` uses, as
+/// listed in `named`. Other objects are left unchanged.
 pub(crate) fn fill(object: &mut Value, template: &str, named: &[String]) {
     let printed: Vec<&str> = template
         .split("{{")

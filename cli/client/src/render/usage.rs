@@ -37,7 +37,7 @@ const SERVICES: &[Column] = &[
     ("PIDS", "PIDs"),
 ];
 
-/// One reading of a node, and the load since the one before.
+/// One reading of a node's resource usage, and the load since the previous reading.
 #[derive(Default)]
 pub(crate) struct NodeUsage {
     id: String,
@@ -106,7 +106,7 @@ impl From<wire::NodeUsage> for NodeUsage {
 }
 
 impl Sample {
-    /// From the answer of Docker's API.
+    /// Creates a sample from a stats response of Docker's API.
     pub(crate) fn from_stats(asked: &str, stats: &Stats) -> Self {
         let memory = &stats.memory_stats;
         let signed = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
@@ -157,7 +157,7 @@ impl Sample {
     }
 }
 
-/// Works out the load since the reading `before`.
+/// Computes each node's load since its reading in `before`.
 pub(crate) fn compare(nodes: &mut [NodeUsage], before: &[NodeUsage]) {
     for node in nodes {
         let Some(old) = before.iter().find(|old| old.id == node.id && old.error.is_none()) else {
@@ -194,7 +194,7 @@ pub(crate) fn container_rows(nodes: &[NodeUsage], whole: bool) -> Vec<Row> {
     }))
 }
 
-/// The nodes, then the services that have running tasks, the busiest first.
+/// Formats the usage of the nodes, then of the services that have running tasks, busiest first.
 pub(crate) fn overview(nodes: &[NodeUsage]) -> String {
     let mut services: BTreeMap<&str, (Sample, Vec<&str>)> = BTreeMap::new();
     for node in nodes {

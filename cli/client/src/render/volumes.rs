@@ -12,7 +12,7 @@ use shoal_wire::v1::volume::{
 };
 use shoal_wire::v1::word;
 
-/// Explains why a retention has no effect.
+/// The message that explains why a retention policy has no effect on an append-only repository.
 pub(crate) const APPEND_ONLY: &str = "the repository forbids deleting, so old backups stay in it";
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -78,7 +78,8 @@ fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
     last.into_iter().chain(words.map(str::to_owned)).chain(restore_test(volume, now)).collect()
 }
 
-/// The age of the last restore test that passed, and what has happened since.
+/// Returns the age of the last successful restore test, and whether a later test failed or is
+/// running.
 fn restore_test(volume: &Volume, now: Timestamp) -> Vec<String> {
     if volume.policy.backup.as_ref().is_none_or(|policy| policy.verify.is_none()) {
         return Vec::new();
@@ -110,8 +111,8 @@ pub(crate) fn outcome(checks: &RepositoryChecks, what: &str) -> Result<String, C
             "the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"
         ))),
         (None, Some(missing), _) => Err(CliError::Refused(format!(
-            "the repository of {what} lacks {missing} that this cluster has made and not removed: \
-             restore the files, or accept their loss with `--accept`"
+            "the repository of {what} lacks {missing} that this cluster has created and not \
+             removed: restore the files, or accept their loss with `--accept`"
         ))),
         (None, None, Some(unknown)) => Err(CliError::Refused(format!(
             "the repository of {what} is not damaged, but has {unknown} that this cluster's \
@@ -163,13 +164,14 @@ fn status(volume: &Volume) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Why a volume has no data, and is not getting any.
+/// Returns the error of the last operation, if the volume still has no data and no operation is
+/// running.
 fn failed_to_make(volume: &Volume) -> Option<&str> {
     let is_empty = volume.awaits_data && volume.operation.is_none();
     volume.last_operation.as_ref()?.error.as_deref().filter(|_| is_empty)
 }
 
-/// What does not fit into a volume's row.
+/// Returns the warnings and notes about a volume that don't fit into its table row.
 pub(crate) fn notes(volume: &Volume) -> Vec<String> {
     let failed = volume
         .failed_backup
@@ -190,7 +192,11 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
 /// Returns the reasons why a volume does not meet its policy.
 pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     let one = |copy: &StandbyCopy| {
-        Some(format!("the copy on {} is not being updated: {}", copy.node, copy.problem.as_ref()?))
+        Some(format!(
+            "the standby copy on {} is not being updated: {}",
+            copy.node,
+            copy.problem.as_ref()?
+        ))
     };
     let own = volume.problem.iter().chain(&volume.shortages).cloned();
     own.chain(volume.copies.iter().filter_map(one))
@@ -201,7 +207,7 @@ pub(crate) fn not_armed(volume: &Volume) -> Option<String> {
     volume.failover_obstacle.as_ref().map(|why| format!("failover is not armed: {why}"))
 }
 
-/// Where the data of an earlier epoch is.
+/// Returns a message that says where the volume's data from an earlier epoch is kept.
 pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
     let name = &volume.name;
     let node = &former.node;
@@ -212,18 +218,19 @@ pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
              {aside} --node {node}`."
         ),
         None => format!(
-            "The earlier data of `{name}` stays on {node}, which retains it as the local volume \
-             `{name}.aside-{}` when it is reachable again.",
+            "The earlier data of `{name}` stays on {node}. When that node is reachable again, it \
+             keeps the data as the local volume `{name}.aside-{}`.",
             former.epoch
         ),
     }
 }
 
-/// What is left of a volume that the managers have just forgotten.
+/// Returns the message for a volume that the cluster has just stopped managing. It says where data
+/// remains.
 pub(crate) fn forgotten(volume: &Volume) -> String {
     let Volume { name, node, .. } = volume;
     let done =
-        format!("The cluster has forgotten `{name}`, and no longer backs it up or copies it.");
+        format!("The cluster no longer manages `{name}`, and no longer backs it up or copies it.");
     if !volume.materialized || volume.node_state == Some(HolderState::Removed) {
         return done;
     }
@@ -232,7 +239,7 @@ pub(crate) fn forgotten(volume: &Volume) -> String {
     )
 }
 
-/// What an operation is doing now.
+/// Describes the current step of a volume operation.
 pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
     let node = &operation.node;
     let text = match (operation.step, operation.kind) {
@@ -262,7 +269,7 @@ pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
     let needs_holder = matches!(operation.kind, OperationKind::Move | OperationKind::Conversion)
         || operation.step == OperationStep::Activating;
     let is_held_up = needs_holder && volume.node_state != Some(HolderState::Ready);
-    if is_held_up { format!("{text}, but {} does not answer", volume.node) } else { text }
+    if is_held_up { format!("{text}, but {} does not respond", volume.node) } else { text }
 }
 
 /// The id of a snapshot, as short as restic shows it.
@@ -274,12 +281,12 @@ pub(crate) fn size(bytes: u64) -> String {
     human::size(bytes.try_into().unwrap_or(i64::MAX))
 }
 
-/// `40ms` or `1.2s`
+/// Formats a short duration, such as `40ms` or `1.2s`.
 pub(crate) fn span(ms: u64) -> String {
     if ms < 1_000 { format!("{ms}ms") } else { format!("{}.{}s", ms / 1_000, ms % 1_000 / 100) }
 }
 
-/// `45s`, `12m`, `30h` or `5d`, rounded down.
+/// Formats an age, rounded down, such as `45s`, `12m`, `30h` or `5d`.
 pub(crate) fn age(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds}s"),
@@ -289,7 +296,7 @@ pub(crate) fn age(seconds: u64) -> String {
     }
 }
 
-/// A time of the API, in the user's zone.
+/// Formats an API timestamp in the user's time zone.
 pub(crate) fn local(time: &str) -> String {
     human::parse(time).map_or_else(|| time.to_owned(), |at| crate::local_time::rfc3339(at, false))
 }

@@ -18,8 +18,8 @@ pub(crate) struct Attach {
 }
 
 impl Attach {
-    /// The streams that were named; by default the output and, for an interactive container, its
-    /// input.
+    /// Returns the streams that `--attach` names. The default is stdout and stderr. An interactive
+    /// container also gets stdin.
     pub(crate) fn of(flags: &ContainerFlags) -> Self {
         let named = |stream| flags.attach.contains(&stream);
         let all = flags.attach.is_empty();
@@ -51,7 +51,8 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCo
         &flags.network_aliases,
         flags.mac_address.as_deref(),
     )?;
-    // A bare name that is not set in this environment unsets the image's variable.
+    // A variable without `=VALUE` that is not set in this process's environment unsets the image's
+    // variable.
     let mut env = parse::environment(&[], &flags.env_file)?;
     env.extend(flags.env.iter().map(|text| parse::variable(text).unwrap_or_else(|| text.clone())));
     let member = |key| (key, Empty {});
@@ -102,7 +103,8 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCo
 }
 
 fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
-    // The API has no such option: the client empties the two lists.
+    // The API has no `systempaths=unconfined` option, so the client implements it by sending empty
+    // lists of masked and read-only paths.
     let (unmasked, security): (Vec<_>, Vec<_>) =
         flags.security_opt.iter().cloned().partition(|option| option == "systempaths=unconfined");
     let system_paths = (!unmasked.is_empty()).then(Vec::new);
@@ -162,7 +164,8 @@ pub(crate) fn update(args: &UpdateArgs) -> Result<HostConfig> {
     Ok(HostConfig { restart_policy, ..resources::limits(&args.limits)? })
 }
 
-/// `HOST:IP` or `HOST=IP`; the API knows only the first, without brackets.
+/// Converts `HOST:IP` or `HOST=IP` to `HOST:IP` without brackets, the only form that the API
+/// accepts.
 fn extra_host(text: &str) -> Result<String> {
     let (host, ip) = text
         .split_once(['=', ':'])
@@ -196,7 +199,7 @@ fn restart_policy(text: &str) -> Result<RestartPolicy> {
 
 type Bindings = BTreeMap<String, Vec<PortBinding>>;
 
-/// `[[IP:]HOSTPORT:]PORT[/PROTOCOL]`, ports may be ranges of equal length.
+/// Parses `[[IP:]HOSTPORT:]PORT[/PROTOCOL]`. The ports may be ranges of equal length.
 fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
     let mut exposed = Vec::new();
     let mut bindings = Bindings::new();
@@ -235,7 +238,8 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
     Ok((exposed, bindings))
 }
 
-/// Rewrites `published=8080,target=80,protocol=udp`.
+/// Converts the long syntax `published=8080,target=80,protocol=udp` to the short syntax
+/// `8080:80/udp`.
 fn short_port(text: &str) -> Result<String> {
     if !text.contains('=') {
         return Ok(text.to_owned());
@@ -248,7 +252,7 @@ fn short_port(text: &str) -> Result<String> {
     fields.is_empty().then_some(short).ok_or_else(error)
 }
 
-/// `NUMBERS[/PROTOCOL]`.
+/// Splits `NUMBERS[/PROTOCOL]` into the port numbers and the protocol.
 fn protocol_of(text: &str) -> Option<(&str, &str)> {
     let parts = text.split_once('/').unwrap_or((text, "tcp"));
     let known = ["tcp", "udp", "sctp"].into_iter().find(|name| name.eq_ignore_ascii_case(parts.1));
@@ -262,7 +266,7 @@ fn range(text: &str) -> Option<Vec<u16>> {
     (first > 0 && first <= last).then(|| (first..=last).collect())
 }
 
-/// `SOURCE:TARGET[:OPTIONS]` goes to the binds, a bare path is an anonymous volume.
+/// Splits the values into binds (`SOURCE:TARGET[:OPTIONS]`) and anonymous volumes (a bare path).
 fn volumes(texts: &[String]) -> Result<(Vec<String>, Vec<String>)> {
     let mut binds = Vec::new();
     let mut anonymous = Vec::new();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The ids of networks by the names that a user has given.
 pub(crate) type NetworkIds = BTreeMap<String, String>;
 
-/// Networks and ports of a new service.
+/// Sets the networks and ports of a new service.
 pub(crate) fn create(spec: &mut ServiceSpec, args: &CreateArgs) -> Result<()> {
     let networks = args.networks.iter().map(|text| network::attachment("--network", text));
     spec.task_template.networks = networks.collect::<Result<_>>()?;
@@ -52,7 +52,7 @@ fn published(texts: &[String]) -> Result<Vec<PortConfig>> {
     Ok(ports.collect::<Result<Vec<_>>>()?.concat())
 }
 
-/// `*:80->8080/tcp, *:90-92->90-92/tcp`, for the ports that every node publishes.
+/// Formats the ports that every node publishes, such as `*:80->8080/tcp, *:90-92->90-92/tcp`.
 pub(crate) fn shown_ports(ports: &[PortConfig]) -> String {
     let mut ports: Vec<(Protocol, i64, i64)> = ports
         .iter()
@@ -63,8 +63,8 @@ pub(crate) fn shown_ports(ports: &[PortConfig]) -> String {
     let mut runs: Vec<(Protocol, [i64; 2], [i64; 2])> = Vec::new();
     for (protocol, published, target) in ports {
         match runs.last_mut() {
-            // Within a run, the target ports count up with the published ports, or are all the
-            // same.
+            // Ports are shown as one range if their target ports count up with the published ports,
+            // or are all the same.
             Some((of_run, outer, inner))
                 if *of_run == protocol
                     && published == outer[1] + 1
@@ -122,7 +122,7 @@ mod tests {
         spec.task_template.networks.iter().map(|network| network.target.as_str()).collect()
     }
 
-    /// The settings of Shoal's own, as Docker's client would see them.
+    /// Returns Shoal's own settings as the labels that Docker's client would see.
     fn labels(spec: &ServiceSpec) -> Vec<(String, String)> {
         assert!(spec.labels.is_empty());
         let mut spec = spec.clone();

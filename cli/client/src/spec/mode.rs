@@ -8,8 +8,8 @@ use shoal_wire::docker::service::{
     Global, Replicated, ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig,
 };
 
-/// The mode of a new service. As with `docker`, all tasks of a job run at once unless
-/// `--max-concurrent` follows.
+/// Returns the mode of a new service. As with `docker`, all tasks of a job run at once unless
+/// `--max-concurrent` is given.
 pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceMode> {
     let mode = match (mode, &flags.settings.schedule) {
         (Mode::Replicated, Some(_)) => Mode::ReplicatedJob,

@@ -6,7 +6,7 @@ use shoal_wire::docker::mount::{BindOptions, Mount, MountType, VolumeOptions};
 
 const FLAG: &str = "--mount";
 
-/// `type=volume,source=data,target=/data,readonly`
+/// Parses a mount such as `type=volume,source=data,target=/data,readonly`.
 pub(crate) fn mount(text: &str) -> Result<Mount> {
     let mut mount = Mount { kind: Some(MountType::Volume), ..Mount::default() };
     for field in parse::fields(text) {
@@ -37,7 +37,8 @@ pub(crate) fn mount(text: &str) -> Result<Mount> {
     Ok(mount)
 }
 
-/// As in Docker, a relative source is treated as a path only if it is explicitly written as one.
+/// Makes a mount source absolute if it starts with `.`. As in Docker, no other relative source is
+/// treated as a path.
 pub(crate) fn source(text: &str) -> Result<String> {
     if !text.starts_with('.') {
         return Ok(text.to_owned());

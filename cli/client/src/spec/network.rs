@@ -11,7 +11,7 @@ use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 use shoal_wire::go::non_empty;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The body of the request that makes a network.
+/// Builds the body of the request that creates a network.
 pub(crate) fn create(args: &CreateArgs) -> Result<NetworkCreate> {
     let options = non_empty(parse::pairs(&args.ipam_opt));
     Ok(NetworkCreate {
@@ -105,7 +105,7 @@ fn subnet_of<'a>(
         .ok_or_else(|| parse::invalid(flag, text, "not within any --subnet"))
 }
 
-/// `NETWORK`, or `name=NETWORK,alias=NAME,…`: a network of a service.
+/// Parses a service's network attachment: `NETWORK`, or `name=NETWORK,alias=NAME,…`.
 pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConfig> {
     let (name, mut settings) = named_network(flag, text)?;
     let aliases = settings.aliases.take();
@@ -121,7 +121,8 @@ pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConf
     })
 }
 
-/// A network as `run` and services name it.
+/// Parses a network flag of `run` or of a service into the network's name and its endpoint
+/// settings.
 fn named_network(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
     let mut name = None;
     let mut settings = EndpointSettings::default();
@@ -162,7 +163,7 @@ fn set(settings: &mut EndpointSettings, flag: &str, key: &str, value: &str) -> R
     Ok(())
 }
 
-/// Applies the flags that are also fields of `--network`.
+/// Applies the flags, such as `--ip`, that can also be given as fields of `--network`.
 fn set_flags(
     settings: &mut EndpointSettings,
     flags: &EndpointFlags,
@@ -217,7 +218,7 @@ pub(crate) fn of_container(
     Ok(ContainerNetworks { mode, endpoints })
 }
 
-/// The body of the request that brings a container into a network.
+/// Builds the body of the request that connects a container to a network.
 pub(crate) fn connection(args: &ConnectArgs) -> Result<NetworkConnect> {
     let mut settings = EndpointSettings {
         links: non_empty(args.endpoint.link.clone()),
@@ -311,7 +312,8 @@ mod tests {
         assert_eq!(ip(0), "10.5.0.9");
         assert_eq!(ip(1), "10.6.0.9");
         assert_eq!(two.endpoints[0].1.aliases.clone().unwrap(), ["db"]);
-        // The daemon rejects invalid combinations, with the messages that its users know.
+        // Invalid combinations are left for the daemon to reject, because users know its error
+        // messages.
         let parsed = of_container(&own(&["bridge"]), None, &own(&["db"])).unwrap();
         assert_eq!(parsed.endpoints[0].0, "bridge");
 

@@ -13,30 +13,30 @@ pub(crate) fn words(flag: &str, text: &str) -> Result<Vec<String>> {
     shlex::split(text).ok_or_else(error)
 }
 
-/// A flag's argument that can't be understood.
+/// Returns the error for an invalid flag value.
 pub(crate) fn invalid(flag: &str, value: &str, expected: &str) -> CliError {
     CliError::Usage(format!("invalid argument \"{value}\" for \"{flag}\": {expected}"))
 }
 
-/// `64m`, `1.5g`, `1GiB`, `1000`: bytes, binary units.
+/// Parses a size such as `64m`, `1.5g`, `1GiB` or `1000` into bytes. The units are binary.
 pub(crate) fn bytes(flag: &str, text: &str) -> Result<i64> {
     let error = || invalid(flag, text, "expected a size such as 64m or 1g");
     shoal_units::parse_size(text).and_then(|bytes| bytes.try_into().ok()).ok_or_else(error)
 }
 
-/// `1.5` CPUs in billionths.
+/// Parses a number of CPUs, such as `1.5`, into billionths of a CPU.
 pub(crate) fn nano_cpus(flag: &str, text: &str) -> Result<i64> {
     let error = || invalid(flag, text, "expected a number of CPUs such as 0.5");
     shoal_units::parse_nano_cpus(text).ok_or_else(error)
 }
 
-/// Go's durations: `300ms`, `1m30s`, `2h`; nanoseconds.
+/// Parses a Go duration, such as `300ms`, `1m30s` or `2h`, into nanoseconds.
 pub(crate) fn nanos(flag: &str, text: &str) -> Result<Nanos> {
     let error = || invalid(flag, text, "expected a duration such as 300ms, 10s or 1m30s");
     shoal_units::parse_nanos(text).ok_or_else(error)
 }
 
-/// How long something lasts: `90d`, `12h`.
+/// Parses a lifetime such as `90d` or `12h`.
 pub(crate) fn lifetime(flag: &str, text: &str) -> Result<std::time::Duration> {
     let error = || invalid(flag, text, "expected a duration such as 30m, 12h or 90d");
     shoal_units::parse_days(text).ok_or_else(error)
@@ -47,7 +47,7 @@ pub(crate) fn duration(flag: &str, text: &str) -> Result<i64> {
     nanos(flag, text).map(u64::cast_signed)
 }
 
-/// The value of a flag, if it was given.
+/// Parses the value of a flag, if it was given.
 pub(crate) fn given<T>(
     flag: &str,
     text: &Option<String>,
@@ -56,7 +56,7 @@ pub(crate) fn given<T>(
     text.as_deref().map(|text| read(flag, text)).transpose()
 }
 
-/// `key=value`; a bare key has an empty value.
+/// Parses `key=value` pairs. A bare key has an empty value.
 pub(crate) fn pairs(texts: &[String]) -> BTreeMap<String, String> {
     let split = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),
@@ -65,7 +65,7 @@ pub(crate) fn pairs(texts: &[String]) -> BTreeMap<String, String> {
     texts.iter().map(split).collect()
 }
 
-/// The lines of `files` without comments, then the values that were `given`.
+/// Returns the lines of `files`, without comments, followed by the values in `given`.
 pub(crate) fn with_files(given: &[String], files: &[String]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for file in files {
@@ -77,7 +77,8 @@ pub(crate) fn with_files(given: &[String], files: &[String]) -> Result<Vec<Strin
     Ok(all)
 }
 
-/// `KEY=value`, or `KEY` for the value in our own environment; files have a variable per line.
+/// Collects environment variables. Each is `KEY=value`, or a bare `KEY` whose value comes from this
+/// process's environment. Files have one variable per line.
 pub(crate) fn environment(variables: &[String], files: &[String]) -> Result<Vec<String>> {
     Ok(with_files(variables, files)?.iter().filter_map(|text| variable(text)).collect())
 }
@@ -91,7 +92,7 @@ pub(crate) fn variable(text: &str) -> Option<String> {
     }
 }
 
-/// `nofile=1024:2048`
+/// Parses a ulimit such as `nofile=1024:2048`.
 pub(crate) fn ulimit(text: &str) -> Result<Ulimit> {
     let error = || invalid("--ulimit", text, "expected NAME=SOFT[:HARD]");
     let (name, limits) = text.split_once('=').ok_or_else(error)?;
@@ -103,7 +104,7 @@ pub(crate) fn ulimit(text: &str) -> Result<Ulimit> {
     })
 }
 
-/// True or false, as Go spells them.
+/// Parses a boolean in any spelling that Go accepts.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
@@ -124,7 +125,7 @@ pub(crate) fn value<T: std::str::FromStr>(flag: &str, text: &str, expected: &str
     text.parse().map_err(|_| invalid(flag, text, &format!("expected {expected}")))
 }
 
-/// The fields of a line of CSV: one in double quotes may hold commas.
+/// Splits a line of CSV into fields. A field in double quotes may contain commas.
 pub(crate) fn fields(text: &str) -> Vec<String> {
     let mut quoted = false;
     let fields = text.split(|letter| {
@@ -136,12 +137,13 @@ pub(crate) fn fields(text: &str) -> Vec<String> {
     fields.map(|field| unquoted(field).unwrap_or_else(|| field.to_owned())).collect()
 }
 
-/// Reads each value of a repeated flag with `one`.
+/// Parses each value of a repeated flag with the function `one`.
 pub(crate) fn each<T>(texts: &[String], one: impl Fn(&str) -> Result<T>) -> Result<Vec<T>> {
     texts.iter().map(|text| one(text)).collect()
 }
 
-/// `--since` and `--until` as the API wants them: seconds since 1970, to the nanosecond.
+/// Converts `--since` or `--until` to the API's format: seconds since 1970, with nanosecond
+/// precision.
 pub(crate) fn time(flag: &str, text: Option<&str>) -> Result<Option<String>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     let expected = "expected a timestamp (RFC 3339 or Unix seconds) or a duration such as 10m";
@@ -150,8 +152,8 @@ pub(crate) fn time(flag: &str, text: Option<&str>) -> Result<Option<String>> {
     Ok(Some(format!("{}.{:09}", at / 1_000_000_000, at % 1_000_000_000)))
 }
 
-/// The ports of `--publish`, one or, from a range, several:
-/// `published=8080,target=80,protocol=tcp,mode=host,addr=10.0.0.0/8,allow=10.0.0.0/8`, or
+/// Parses a `--publish` value into one port, or several for a range. Examples:
+/// `published=8080,target=80,protocol=tcp,mode=host,addr=10.0.0.0/8,allow=10.0.0.0/8` and
 /// `8000-8010:80-90/tcp`.
 pub(crate) fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     if text.contains('=') {
@@ -175,7 +177,8 @@ pub(crate) fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
         }
         Some(published) => {
             let reason = format!(
-                "the ranges have {} and {} ports: give as many published ports as targets, or one target",
+                "the ranges have {} and {} ports: specify as many published ports as target \
+                 ports, or a single target port",
                 published.len(),
                 targets.len()
             );
@@ -250,7 +253,8 @@ fn long_port(text: &str) -> Result<PortConfig> {
     Ok(port)
 }
 
-/// A seccomp profile is a file of the client, so its content is sent.
+/// Converts a security option for the API. A seccomp profile is a file on the client's machine, so
+/// its path is replaced by its content.
 pub(crate) fn security_option(text: &str) -> Result<String> {
     match text.split_once(['=', ':']) {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin") => {

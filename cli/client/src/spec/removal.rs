@@ -16,7 +16,7 @@ use shoal_wire::docker::value::Labels;
 /// one must not include the item's value.
 type Names = Vec<String>;
 
-/// Removes what the `-rm` flags of an update name. `ids` has every network that they name.
+/// Applies the `-rm` flags of an update. `ids` contains every network that those flags name.
 pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
     Flag("--device-rm", &args.device_rm).remove(&mut spec.shoal.devices, |it| device_names(it))?;
     let names = |affinity: &Affinity| vec![affinity.to_string(), affinity.service.clone()];
@@ -51,7 +51,8 @@ pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds)
 pub(crate) struct Flag<'a>(pub(crate) &'static str, pub(crate) &'a [String]);
 
 impl Flag<'_> {
-    /// Takes `KEY` or `KEY=VALUE`.
+    /// Removes the entries of `map` that the flag's values match. Each value is `KEY` or
+    /// `KEY=VALUE`.
     pub(crate) fn remove_pairs(self, map: &mut Labels) -> Result<()> {
         let mut pairs = Vec::from_iter(std::mem::take(map));
         self.remove(&mut pairs, |(key, value)| vec![key.clone(), format!("{key}={value}")])?;
@@ -169,7 +170,7 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
     })
 }
 
-/// Mounts, secrets and configs.
+/// Applies the `-rm` flags for mounts, secrets and configs.
 fn files(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
     use shoal_model::secret::SecretKind::{Config, Secret};
     let path = |text: &str| text.trim_end_matches('/').to_owned();

@@ -9,7 +9,7 @@ use shoal_wire::docker::host::{
 };
 use shoal_wire::go::non_empty;
 
-/// A size; -1 means no limit.
+/// Parses a size. -1 means no limit.
 pub(crate) fn bytes(flag: &str, text: Option<&str>) -> Result<Option<i64>> {
     text.map(|text| if text == "-1" { Ok(-1) } else { parse::bytes(flag, text) }).transpose()
 }
@@ -84,7 +84,7 @@ fn rate(flag: &str, text: &str) -> Result<ThrottleDevice> {
     Ok(ThrottleDevice { path: path.to_owned(), rate: parse::bytes(flag, rate)?.unsigned_abs() })
 }
 
-/// `all`, `2`, or `"device=0,1",driver=nvidia,capabilities=compute`.
+/// Parses `--gpus`: `all`, `2`, or `"device=0,1",driver=nvidia,capabilities=compute`.
 fn gpus(text: &str) -> Result<DeviceRequest> {
     let mut request = DeviceRequest::default();
     let mut capabilities = Vec::new();

@@ -7,7 +7,8 @@ use shoal_wire::docker::labels::SECRET_VARIABLES;
 use shoal_wire::docker::task_spec::{FileReference, FileTarget};
 use shoal_wire::docker::value::Labels;
 
-/// `NAME` or `source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL`: the source, and the file.
+/// Parses `NAME` or `source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL` into the source's name and the
+/// target file.
 pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)> {
     let invalid = |why| parse::invalid(&format!("--{kind}"), flag, why);
     let mut source = None;
@@ -24,7 +25,11 @@ pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)>
                 let mode = u32::from_str_radix(value.trim_start_matches("0o"), 8);
                 file.mode = mode.map_err(|_| invalid("expected an octal mode such as 0440"))?;
             }
-            _ => return Err(invalid("expected one source, and target, uid, gid or mode")),
+            _ => {
+                return Err(invalid(
+                    "expected one source, and optionally target, uid, gid or mode",
+                ));
+            }
         }
     }
     let source =
@@ -40,7 +45,8 @@ pub(crate) fn add(references: &mut Vec<FileReference>, added: &[FileReference]) 
     references.extend_from_slice(added);
 }
 
-/// Adds the variables that the values of `flag` name. Each replaces one of the same name.
+/// Adds the variables given in the values of `flag`. Each replaces an existing variable with the
+/// same name.
 pub(super) fn add_variables(variables: &mut Labels, flag: &str, texts: &[String]) -> Result<()> {
     for text in texts {
         let expected = || format!("expected {}", SECRET_VARIABLES.expected);

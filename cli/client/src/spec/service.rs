@@ -73,7 +73,7 @@ fn container(args: &CreateArgs) -> Result<ContainerSpec> {
     })
 }
 
-/// `HOST:IP` becomes `IP HOST`, the form of the API.
+/// Converts `HOST:IP` to the API's format, `IP HOST`.
 fn host_line(text: &str) -> Result<String> {
     let error = || CliError::Usage(format!("invalid host entry \"{text}\": expected HOST:IP"));
     let (host, address) = text.split_once([':', '=']).ok_or_else(error)?;
@@ -87,7 +87,8 @@ fn preference(text: &str) -> Result<PlacementPreference> {
         .ok_or_else(|| CliError::Usage(error()))
 }
 
-/// The changed spec of a service. `ids` has every network that the flags name.
+/// Applies the flags of `service update` to `spec`. `ids` contains every network that the flags
+/// name.
 pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
     removal::apply(spec, args, ids)?;
     spec.labels.extend(parse::pairs(&args.label_add));
@@ -121,7 +122,7 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     apply_flags(spec, &args.flags)
 }
 
-/// Each device replaces one with the same path on the node.
+/// Adds devices. Each replaces an existing device with the same path on the node.
 fn add_devices(devices: &mut Vec<String>, add: &[String]) {
     fn key(text: &str) -> &str {
         match Device::parse(text) {
@@ -156,7 +157,7 @@ fn add_to_list(list: &mut Vec<String>, add: &[String]) {
     }
 }
 
-/// The names as Docker's client spells them.
+/// Normalizes capability names to the spelling that Docker's client uses.
 fn capabilities(names: &[String]) -> BTreeSet<String> {
     let spelled = names.iter().map(|name| {
         let upper = name.to_ascii_uppercase();
@@ -198,7 +199,7 @@ fn change_capabilities(container: &mut ContainerSpec, args: &UpdateArgs) {
     container.capability_drop = list(dropped);
 }
 
-/// Capabilities, groups and kernel settings.
+/// Applies the flags for capabilities, groups and kernel settings.
 fn change_rights(container: &mut ContainerSpec, args: &UpdateArgs) {
     // Touch the capabilities only if a flag asks for it. Their spelling gets normalised, and that
     // change alone would replace the tasks.
@@ -210,7 +211,7 @@ fn change_rights(container: &mut ContainerSpec, args: &UpdateArgs) {
     sysctls.extend(parse::pairs(&args.sysctl_add));
 }
 
-/// Name servers and the lines of /etc/hosts.
+/// Applies the flags for name servers and for the lines of /etc/hosts.
 fn change_names(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
     let dns = &mut container.dns_config;
     add_to_list(&mut dns.nameservers, &args.dns_add);
@@ -231,7 +232,7 @@ fn change_environment(container: &mut ContainerSpec, args: &UpdateArgs) -> Resul
     Ok(())
 }
 
-/// The flags that mean the same in `create` and `update`; an absent one changes nothing.
+/// Applies the flags that `create` and `update` share. An absent flag changes nothing.
 fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
     mode::apply_flags(spec, flags)?;
     flags.settings.apply(&mut spec.shoal)?;
@@ -278,14 +279,19 @@ fn apply_container(container: &mut ContainerSpec, flags: &SpecFlags) -> Result<(
     set(&mut container.stop_grace_period, grace);
     for text in &flags.security_opt {
         let privileges = container.privileges.get_or_insert_default();
-        let wrong =
-            || parse::invalid("--security-opt", text, "not an option of services: see --help");
+        let wrong = || {
+            parse::invalid(
+                "--security-opt",
+                text,
+                "services do not support this option: see --help",
+            )
+        };
         privileges.apply_option(&parse::security_option(text)?).ok_or_else(wrong)?;
     }
     health(&mut container.healthcheck, &flags.health)
 }
 
-/// The health check with the given flags changed.
+/// Applies the health check flags that were given to `check`.
 pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> Result<()> {
     if flags.no_healthcheck {
         if flags.health_cmd.is_some() {
@@ -320,7 +326,7 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
     if let Some(retries) = flags.health_retries {
         check.get_or_insert_default().retries = retries;
     }
-    // A setting of the check undoes an earlier `--no-healthcheck`.
+    // Setting the retries or any duration of the health check undoes an earlier `--no-healthcheck`.
     if flags.health_retries.is_some() || durations.iter().any(|(_, text)| text.is_some()) {
         check
             .iter_mut()

@@ -78,7 +78,7 @@ fn probe(to: &mut Probe, flag: &str, given: [&Option<String>; 4]) -> Result<()> 
     Ok(())
 }
 
-/// Each affinity replaces one with the same service and label.
+/// Adds affinities. Each replaces an existing affinity with the same service and label.
 pub(super) fn add_affinities(all: &mut Vec<Affinity>, flag: &str, texts: &[String]) -> Result<()> {
     for text in texts {
         let new = read(flag, &Some(text.clone()), AFFINITY)?.unwrap_or_default();
@@ -110,7 +110,7 @@ pub(crate) fn set<F: From<T>, T>(field: &mut F, given: Option<T>) {
     }
 }
 
-/// The value of a flag, if it was given.
+/// Parses the value of a flag, if it was given.
 pub(crate) fn read<T>(flag: &str, text: &Option<String>, form: Form<T>) -> Result<Option<T>> {
     let wrong = |text| parse::invalid(flag, text, &format!("expected {}", form.expected));
     text.as_deref().map(|text| (form.parse)(text).ok_or_else(|| wrong(text))).transpose()

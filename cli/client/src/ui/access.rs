@@ -88,7 +88,7 @@ mod tests {
         Access::new("127.0.0.1:4000".parse().unwrap())
     }
 
-    /// From `NAME=VALUE|…`.
+    /// Builds headers from a string of the form `NAME=VALUE|…`.
     fn headers(text: &str) -> HeaderMap {
         let pairs = text.split('|').filter_map(|pair| pair.split_once('='));
         pairs

@@ -28,7 +28,7 @@ pub(super) async fn open(link: &str) {
 /// environment variable.
 fn opener(system: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
     match system {
-        // Whoever is logged in over ssh does not see the Mac's screen.
+        // A user who is logged in over ssh can't see the Mac's screen, so no browser is opened.
         "macos" => (!is_set("SSH_CONNECTION")).then_some("open"),
         _ => (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")).then_some("xdg-open"),
     }
@@ -44,7 +44,7 @@ fn start(opener: &str, link: &str) -> io::Result<NamedTempFile> {
     write!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={link}">"#)?;
     let mut opener = tokio::process::Command::new(opener);
     opener.arg(file.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    // Ctrl-C must not end the browser too.
+    // Start the opener in its own process group, so that Ctrl-C does not kill the browser too.
     opener.process_group(0).spawn()?;
     Ok(file)
 }

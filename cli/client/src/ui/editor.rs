@@ -37,15 +37,16 @@ pub const EDITOR_MODE: &str = "stack-editor";
 const TIME_MAX: Duration = Duration::from_secs(300);
 const OUTCOME_BYTES_MAX: u64 = 16 << 20;
 
-/// One edit at a time for each identity.
+/// Limits each identity to one edit at a time.
 static OF_IDENTITY: Semaphores<String> = Semaphores::new(1);
-/// Two processes for admins, and two for all others.
+/// Limits concurrent editor processes to two for admins, and two for all other users.
 static BY_IS_ADMIN: Semaphores<bool> = Semaphores::new(2);
 
 /// The response's JSON, or the failure.
 type EditOutcome = Result<String, Failure>;
 
-/// The daemon's side. It awaits the `body` only if the user may deploy the stack.
+/// Deploys an edited Compose file from the daemon, by running the editor process. `body` is read
+/// only if the user may deploy the stack.
 pub(super) async fn deploy(
     client: &Client,
     name: &str,
@@ -58,10 +59,10 @@ pub(super) async fn deploy(
     let _turn = BY_IS_ADMIN.take(user.admin).await;
     let running = tokio::time::timeout(TIME_MAX, run(Arc::clone(&client.dialer), name, body));
     let written = running.await.map_err(|late| Failure::of_write(protocol(late)))?;
-    let written = written.map_err(CliError::io("run the loader of Compose files"))?;
+    let written = written.map_err(CliError::io("run the Compose file loader"))?;
     let outcome: EditOutcome = serde_json::from_slice(&written).map_err(|_| {
-        let text = "the file takes more memory or time than a manager gives it: deploy it with \
-                    `shoal stack deploy`";
+        let text = "loading the Compose file exceeds the manager's memory or time limit: deploy it \
+             with `shoal stack deploy`";
         Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     })?;
     Ok(answer::whole("application/json", outcome?))

@@ -20,7 +20,8 @@ pub(super) fn require_page(files: PageFiles) -> Result<()> {
     ))
 }
 
-/// The file that the request asks for, if there is one. Every browser accepts gzip.
+/// Returns the requested static file, if it exists. It is always sent with gzip, which every
+/// browser accepts.
 pub(super) fn find(files: PageFiles, request: &Request<Body>) -> Option<Answer> {
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let path = only_reads.then(|| request.uri().path())?;

@@ -36,7 +36,7 @@ struct LoggedIn<'a> {
 }
 
 impl Server {
-    /// `limit` must be the limit that `client` has.
+    /// Creates the server. `limit` must be the limit that was applied to `client`.
     pub(super) fn new(client: Client, limit: Limit, access: Access, files: PageFiles) -> Self {
         let session = session(&client, limit);
         Self { access, files, routes: Routes::new(client, session) }

@@ -98,15 +98,16 @@ async fn print_port_link(client: &Client) -> Result<()> {
     print(&format!("{}\n", printable(&url, usize::MAX)))
 }
 
-/// Rewrites the link to use `authority`, which this computer is known to reach. Returns `None` if
-/// the link already uses the access port's host name, for which browsers trust the certificate.
+/// Rewrites the login link to use `authority`, a host and port that this computer can reach.
+/// Returns `None` if the link already uses the access port's host name, for which browsers trust
+/// the certificate.
 fn led_to(url: &str, authority: &str) -> Option<String> {
     let (origin, rest) = url.split_once("/#")?;
     Link::parse(origin)?.authority.parse::<SocketAddr>().ok()?;
     Some(format!("{}/#{rest}", origin_of(authority)))
 }
 
-/// Never returns.
+/// Accepts and serves connections. Never returns.
 async fn accept(listener: &TcpListener, server: &Server) {
     let mut open = FuturesUnordered::new();
     loop {

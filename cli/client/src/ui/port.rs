@@ -1,7 +1,7 @@
 //! The dashboard's server inside of a manager's daemon, for the access port.
 //!
-//! The port checks origins and logins. Nothing here may read a file or a variable of the machine,
-//! or print.
+//! The access port has already checked the origin and the login. This module must not read the
+//! machine's files or environment variables, or print anything.
 
 use super::answer::{self, Answer, Failure};
 use super::files::{self, PageFiles};
@@ -39,7 +39,8 @@ async fn route(
     }
     let connect = connect.ok_or_else(|| Failure::needs_login("you are not logged in"))?;
     let client = Client::in_daemon(Dialer::in_daemon(connect)).limited(Limit::NoSecrets);
-    // Context and host stay empty, because the page knows best at which address it was loaded.
+    // Leave the context and host empty, because the page already knows the address that it was
+    // loaded from.
     let (context, host) = (String::new(), String::new());
     let session = Session { context, host, read_only: false, command: "shoal".to_owned() };
     Routes::new(client, session).answer(request).await

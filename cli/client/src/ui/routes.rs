@@ -34,7 +34,7 @@ pub(super) struct Routes {
     sockets: Sockets,
 }
 
-/// What the page is told about its server.
+/// The information about the server that is sent to the dashboard page.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Session {
@@ -50,7 +50,7 @@ impl Routes {
         Self { client, session, sockets: Sockets::new() }
     }
 
-    /// The caller has checked the browser's login.
+    /// Handles one request. The caller must have checked the browser's login.
     pub(super) async fn answer(&self, request: Request<Body>) -> Result<Answer, Failure> {
         let method = request.method().clone();
         let uri = request.uri().clone();
@@ -112,8 +112,9 @@ fn is_of_machine(target: &str) -> bool {
     )
 }
 
-/// Forwards a request, copying only an allowlist of headers. So the page can't remove its limit,
-/// and a daemon can neither redirect the page nor set a cookie.
+/// Forwards a request to the daemon, copying only allowlisted headers in each direction. So the
+/// page can't override the client's access limit, and a daemon can neither redirect the page nor
+/// set a cookie.
 async fn forward(mut call: Call, request: Request<Body>) -> crate::error::Result<Answer> {
     let (head, body) = request.into_parts();
     if let Some(kind) = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) {

@@ -33,9 +33,9 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The backend of a WebSocket, once the daemon has accepted it.
 pub(super) struct SocketBackend {
     pub(super) output: Chunks,
-    /// Takes the input that the page sends. If this is `None`, the input is dropped.
+    /// The channel for the input that the page sends. If this is `None`, the input is dropped.
     pub(super) input: Option<mpsc::Sender<Bytes>>,
-    /// Awaited when the output is complete.
+    /// Resolves to the exit code. It is awaited once the output has ended.
     pub(super) exit_code: BoxFuture<'static, Result<Option<i32>, CliError>>,
 }
 
@@ -163,7 +163,7 @@ impl Socket {
         self.io.write_all_buf(&mut self.frames.unsent).await.ok()
     }
 
-    /// Sends what is queued, and waits for the page's next bytes. Otherwise as [`Self::flush`].
+    /// Like [`Self::flush`], but then also waits for the next bytes from the page.
     async fn receive(&mut self) -> Option<Vec<u8>> {
         self.flush().await?;
         let mut bytes = [0; 8 << 10];
@@ -177,9 +177,10 @@ impl Socket {
 /// been consumed.
 fn pass_on(input: Option<&mpsc::Sender<Bytes>>, data: Vec<u8>) -> Result<(), Failure> {
     match input.filter(|_| !data.is_empty()).map(|input| input.try_send(data.into())) {
-        Some(Err(mpsc::error::TrySendError::Full(_))) => {
-            Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "the program does not read its input"))
-        }
+        Some(Err(mpsc::error::TrySendError::Full(_))) => Err(Failure::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            "the program in the terminal is not reading its input",
+        )),
         // A program that has exited accepts no input. That is not an error, because the end of its
         // output will follow.
         _ => Ok(()),

@@ -23,8 +23,9 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
-/// Ctrl-U and Ctrl-D. An exec outlives its client, so each closed tab would leave a shell behind.
-/// These keys exit an idle shell, but do not interrupt a running command.
+/// The keys Ctrl-U and Ctrl-D, sent when the page disconnects. An exec outlives its client, so each
+/// closed tab would otherwise leave a shell behind. These keys exit an idle shell, but do not
+/// interrupt a running command.
 const LEAVE: &[u8] = b"\x15\x04";
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of input messages from the page that are queued for the program.
@@ -65,7 +66,9 @@ pub(super) async fn open(client: Client, query: String) -> Result<SocketBackend,
     let command = match &query.command {
         None => SHELL.map(str::to_owned).to_vec(),
         Some(_) if query.one_off.is_some() => {
-            return Err(Failure::invalid("invalid `command`: a one-off task has its own"));
+            return Err(Failure::invalid(
+                "invalid `command`: a one-off task already has its own command",
+            ));
         }
         Some(text) => shlex::split(text)
             .ok_or_else(|| Failure::invalid("invalid `command`: a quote is not closed"))?,
@@ -93,7 +96,7 @@ pub(super) async fn open(client: Client, query: String) -> Result<SocketBackend,
     Ok(SocketBackend { output, input: Some(input), exit_code: program.exit_code })
 }
 
-/// Starts a command in a container that runs. `size` has the rows and the columns.
+/// Starts a command in a running container. `size` is the terminal's rows and columns.
 async fn exec(
     client: Client,
     container: &str,
@@ -120,7 +123,7 @@ async fn exec(
     Ok(Program { client, path: ("exec", exec), terminal, exit_code })
 }
 
-/// Starts the container of a one-off task that the page has made, with a terminal.
+/// Starts the container of a one-off task that the page has created, and attaches to its terminal.
 async fn start_one_off(client: Client, id: String) -> Result<Program, Failure> {
     let task = client.v1(&GET_ONE_OFF, &[&id]).send().await?;
     let Some(container) = task.container_id else {

@@ -79,7 +79,7 @@ fn modules(root: &Path, release: &str) -> Finding {
     if listed.is_none() && missing.iter().all(|(_, option)| is_set(option, "m")) {
         return Check::Modules.warning(
             format!("{names} are not loaded, and `/lib/modules/{release}` is missing"),
-            "if the kernel was upgraded, reboot; in a container, load them on its host",
+            "if the kernel was upgraded, reboot; in a container, load the modules on the host",
         );
     }
     Check::Modules.error(format!("the kernel lacks {names}"), OTHER_KERNEL)
@@ -87,13 +87,13 @@ fn modules(root: &Path, release: &str) -> Finding {
 
 fn wireguard(root: &Path, is_in_kernel: bool) -> Finding {
     if is_in_kernel {
-        Check::Modules.ok("all are available, and WireGuard is in the kernel")
+        Check::Modules.ok("all required modules are available, and WireGuard is in the kernel")
     } else if root.join("dev/net/tun").exists() {
-        Check::Modules.ok("all are available; WireGuard runs in userspace")
+        Check::Modules.ok("all required modules are available; WireGuard runs in userspace")
     } else {
         Check::Modules.error(
             "there is neither WireGuard nor `/dev/net/tun`, so containers can't reach other nodes",
-            "run `modprobe tun`; in a container, allow it that device",
+            "run `modprobe tun`; in a container, give the container access to `/dev/net/tun`",
         )
     }
 }
@@ -115,7 +115,7 @@ fn kernel_config(root: &Path) -> Option<String> {
 fn cgroups(root: &Path) -> Finding {
     let top = root.join("sys/fs/cgroup");
     let unified = read_to_string(top.join("cgroup.controllers")).ok();
-    // The hierarchy that has a controller.
+    // Returns the mount point of the cgroup hierarchy that has the given controller.
     let mount = |name: &str| match &unified {
         Some(all) => all.split_whitespace().any(|word| word == name).then(|| top.clone()),
         None => Some(top.join(name)).filter(|dir| dir.join("cgroup.procs").exists()),
@@ -154,8 +154,8 @@ mod tests {
     const BUILT_IN: &str = "lib/modules/6.1.0-1/modules.builtin";
     const UNIFIED: &str = "sys/fs/cgroup/cgroup.controllers";
 
-    /// Checks a healthy machine with these files changed; `None` removes one. Returns what is not
-    /// `ok`.
+    /// Runs the checks on a healthy fake machine with these files changed (`None` removes a file).
+    /// Returns the findings that are not `ok`.
     fn unusual(changes: &[(&str, Option<&[u8]>)]) -> Vec<(Status, String)> {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, content: &[u8]| {

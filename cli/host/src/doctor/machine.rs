@@ -19,7 +19,7 @@ use std::time::Duration;
 const UNSYNCHRONISED_ERROR_US: libc::c_long = 16_000_000;
 /// How far the clocks of two nodes may differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
-/// How long a renewal that is due may take.
+/// How long a certificate renewal may take once it is due.
 const RENEWAL_TIME_MAX: Duration = Duration::from_secs(60);
 const SET_CLOCK: &str =
     "run `timedatectl set-ntp true`; if that is refused, install `systemd-timesyncd` or `chrony`";
@@ -41,7 +41,7 @@ pub(super) fn disk(setup: &DaemonSetup) -> Finding {
         (FUSE_SUPER_MAGIC, "FUSE"),
     ];
     if let Some((_, kind)) = unfit.iter().find(|(magic, _)| *magic == disk.filesystem_type()) {
-        let message = format!("`{root}` is on {kind}, which can't hold the layers of containers");
+        let message = format!("`{root}` is on {kind}, which can't store container layers");
         return Check::Disk.error(message, elsewhere);
     }
     let blocks = i64::try_from(disk.blocks_available()).unwrap_or(i64::MAX);
@@ -49,7 +49,7 @@ pub(super) fn disk(setup: &DaemonSetup) -> Finding {
     match setup.disk_shortage {
         None => Check::Disk.ok(format!("{free} free for `{root}`")),
         Some(shortage) => Check::Disk.error(
-            format!("`{root}` is {shortage} ({free} free), so this machine takes no new tasks"),
+            format!("`{root}` is {shortage} ({free} free), so this machine accepts no new tasks"),
             "delete files or enlarge the disk; `shoal system df` shows what Shoal uses, and \
              `shoal system prune` frees some of it",
         ),
@@ -82,7 +82,7 @@ pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
     let taken = taken.map(|(setting, addr)| {
         let port = addr.port();
         Check::Ports.warning(
-            format!("UDP port {port}, which a node of a cluster uses, is taken"),
+            format!("UDP port {port}, which a cluster node needs, is already in use"),
             format!(
                 "stop the program that `ss -lunp sport = :{port}` shows, or set `{setting}` in \
                  /etc/shoal/daemon.json"
@@ -102,10 +102,12 @@ fn probe_port(setup: &DaemonSetup) -> Option<Finding> {
         return None;
     }
     let message = format!(
-        "UDP port {PROBE_PORT} is taken, and a node of a cluster needs it to tell the others that it is alive"
+        "UDP port {PROBE_PORT} is already in use; a cluster node needs it to report to the other \
+         nodes that it is alive"
     );
     let fix = format!(
-        "give another port to the program that `ss -lunp sport = :{PROBE_PORT}` shows, or to the interface in `wg show`"
+        "change the port of the program that `ss -lunp sport = :{PROBE_PORT}` shows, or of the \
+         interface in `wg show`"
     );
     Some(match setup.is_member {
         true => Check::Ports.error(message, fix),
@@ -122,13 +124,16 @@ pub(super) fn docker(setup: &DaemonSetup) -> Finding {
         let [.., (_, mesh)] = setup.ports;
         let port = mesh.port();
         Check::Docker.warning(
-            format!("Docker is in a swarm here, so Shoal's nodes reach this one at UDP {port}"),
+            format!(
+                "Docker on this machine is in a swarm, so other Shoal nodes reach this node at \
+                 UDP {port}"
+            ),
             format!("open UDP {port} in your provider's firewall"),
         )
     } else if shoal_overlay_net::local::docker_may_run() {
         Check::Docker.ok("Docker runs beside Shoal, with containers and images of its own")
     } else {
-        Check::Docker.ok("no Docker runs here")
+        Check::Docker.ok("Docker is not running on this machine")
     }
 }
 
@@ -168,12 +173,14 @@ pub(super) fn certificate(setup: &DaemonSetup, now: Timestamp) -> Option<Finding
 fn validity(identity: &Identity, now: Timestamp) -> Finding {
     let issued = identity.issued_at();
     let end = absolute_time(identity.not_after());
-    let renew = "start the daemon, let it reach a manager at UDP 2377, and check the clock: it then \
-                 renews the certificate automatically";
+    let renew = "start the daemon, make sure that it can reach a manager at UDP 2377, and check \
+         the clock; the daemon then renews the certificate automatically";
     if issued.since(now) > CLOCK_SKEW_MAX {
         let issued = absolute_time(issued);
-        let message = format!("this node's certificate is from {issued}: a clock is wrong");
-        Check::Certificates.error(message, format!("here and on the managers, {SET_CLOCK}"))
+        let message = format!(
+            "this node's certificate was issued in the future ({issued}): a clock is wrong"
+        );
+        Check::Certificates.error(message, format!("on this node and on the managers, {SET_CLOCK}"))
     } else if identity.is_expired(now) {
         Check::Certificates.error(format!("this node's certificate expired on {end}"), renew)
     } else if now > renewal::due(identity, 1.0).plus(RENEWAL_TIME_MAX) {

@@ -7,8 +7,8 @@ use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use std::path::Path;
 
-/// Checks the ports of the cluster. The daemon's own warnings name the published ports that are
-/// closed.
+/// Checks that the firewall allows the cluster's ports. Blocked published ports are reported by the
+/// daemon's own warnings instead.
 pub(super) fn firewall(setup: &DaemonSetup) -> Vec<Finding> {
     let firewall = match Firewall::read() {
         Ok(firewall) => firewall,
@@ -23,7 +23,10 @@ pub(super) fn firewall(setup: &DaemonSetup) -> Vec<Finding> {
         firewall.closing(listen).into_iter().map(move |program| {
             let command = program.open_command(Transport::Udp, &(port..=port));
             Check::Firewall.warning(
-                format!("UDP port {port}, at which the nodes of a cluster reach each other, is closed by {program}"),
+                format!(
+                    "UDP port {port}, which cluster nodes use to reach each other, is closed by \
+                     {program}"
+                ),
                 format!("run as root: {command}"),
             )
         })
@@ -36,7 +39,7 @@ pub(super) fn firewall(setup: &DaemonSetup) -> Vec<Finding> {
     Check::Firewall.ok_unless(closed.collect(), well)
 }
 
-/// `root` is `/`, except in tests.
+/// Checks the security modules that confine containers. `root` is `/`, except in tests.
 pub(super) fn modules(root: &Path) -> Finding {
     let starts = |path: &str, with: u8| {
         std::fs::read(root.join(path)).is_ok_and(|text| text.first() == Some(&with))
@@ -46,8 +49,9 @@ pub(super) fn modules(root: &Path) -> Finding {
         .any(|dir| root.join(dir).join("apparmor_parser").exists());
     if starts("sys/fs/selinux/enforce", b'1') {
         Check::Security.warning(
-            "SELinux enforces, but does not confine containers: they, their execs and builds run in the \
-             daemon's domain, volumes get no labels, and `--security-opt label=…`, `:z` and `:Z` have no effect",
+            "SELinux is enforcing, but does not confine containers: containers, execs and builds \
+             run in the daemon's domain; volumes get no labels; and `--security-opt label=…`, \
+             `:z` and `:Z` have no effect",
             "namespaces, capabilities and seccomp still apply; for more isolation, set `userns-remap` in \
              /etc/shoal/daemon.json",
         )

@@ -4,10 +4,11 @@ use shoal_model::cluster::node::DiskShortage;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// What the daemon would find if it started now, by its configuration file or else its defaults.
+/// The settings and state that the daemon would start with, according to its configuration file or
+/// else its defaults.
 #[derive(Debug)]
 pub struct DaemonSetup {
-    /// Why the configuration file is refused.
+    /// The error in the configuration file, if it is invalid.
     pub config_error: Option<String>,
     /// The daemon's data directory, which need not exist yet.
     pub data_root: PathBuf,

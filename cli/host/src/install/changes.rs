@@ -22,14 +22,15 @@ impl Changes {
         if self.announce(what) { change() } else { Ok(()) }
     }
 
-    /// Returns whether the caller is to make the change.
+    /// Prints a planned change. Returns whether the caller should make it, which is false in a dry
+    /// run.
     pub(super) fn announce(&mut self, what: impl Display) -> bool {
         self.count += 1;
         say(what);
         !self.dry_run
     }
 
-    /// Prints the last line.
+    /// Prints the closing summary: `done`, unless nothing was changed.
     pub(super) fn finish(self, done: &str) {
         say(match self {
             Self { count: 0, .. } => "Nothing to change.",

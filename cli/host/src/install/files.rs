@@ -12,7 +12,7 @@ macro_rules! packaging {
     };
 }
 
-/// Paths below the prefix, and contents.
+/// The systemd units: each one's path below the prefix, and its content.
 const UNITS: [(&str, &str); 2] = [
     ("lib/systemd/system/shoal-containers.service", packaging!("shoal-containers.service")),
     ("lib/systemd/system/shoal.service", packaging!("shoal.service")),
@@ -44,7 +44,7 @@ impl File {
 /// The directories of one kind of installation.
 pub(super) struct Layout {
     prefix: PathBuf,
-    /// How the units name the binary.
+    /// The command by which the systemd units run the binary.
     command: &'static str,
     network_manager: PathBuf,
     zsh: &'static str,

@@ -22,8 +22,8 @@ pub(crate) async fn uninstall(args: &UninstallArgs, setup: &DaemonSetup) -> Resu
     let installation = Installation::lock()?;
     if setup.is_member && args.purge && !args.force {
         return Err(CliError::refused(
-            "this machine is part of a cluster, and may hold its only copy of some data: take it \
-             out with `shoal machine rm` or `shoal leave` first, or add --force",
+            "this machine is part of a cluster, and may hold the only copy of some data: remove \
+             it from the cluster with `shoal machine rm` or `shoal leave` first, or add --force",
         ));
     }
     let mut changes = Changes::new(args.dry_run);
@@ -96,13 +96,13 @@ async fn remove_networks(data_root: &Path) -> Result<()> {
 fn purge(changes: &mut Changes, data_root: &Path) -> Result<()> {
     let is_chosen = data_root != Path::new(DATA_ROOT);
     if is_chosen {
-        // The user has chosen that directory, and may keep other things in it.
-        warn(format!("the data in `{}` stays: delete it yourself", data_root.display()));
+        // A custom data directory is not deleted, because the user may keep other files in it.
+        warn(format!("the data in `{}` is not deleted: delete it manually", data_root.display()));
     }
     let chosen = std::fs::canonicalize(data_root).ok().filter(|_| is_chosen);
     for path in [DATA_ROOT, SETTINGS] {
-        // The user's chosen data directory may be inside this directory, or this directory may be a
-        // symlink into it.
+        // Skip a directory that overlaps the user's custom data directory. It may contain that
+        // directory, or be a symlink into it.
         let overlaps = match (&chosen, std::fs::canonicalize(path)) {
             (Some(chosen), Ok(dir)) => chosen.starts_with(&dir) || dir.starts_with(chosen),
             _ => false,
@@ -125,8 +125,8 @@ fn remove_files(changes: &mut Changes, layout: &Layout) -> Result<()> {
     }
     remove_each(changes, layout.network_settings().into_iter().map(|file| file.path))?;
     let had_units = remove_each(changes, layout.units().into_iter().map(|file| file.path))?;
-    // systemd refuses to stop the containers' unit while it knows the unit's file, so the stop
-    // comes after the file's removal and a reload.
+    // systemd refuses to stop the containers' unit while its unit file is loaded, so stop it only
+    // after removing the file and reloading systemd.
     let containers = Unit::of(CONTAINERS_UNIT)?;
     if had_units || !containers.is_stopped {
         changes.make("reload systemd", || system::run(&["systemctl", "daemon-reload"]))?;
@@ -149,7 +149,7 @@ fn docker_stand_in() -> Option<PathBuf> {
     (content == DOCKER_STAND_IN.as_bytes()).then(|| DOCKER_STAND_IN_PATH.into())
 }
 
-/// Returns whether any of the files existed.
+/// Removes the files, and returns whether any of them existed.
 fn remove_each(changes: &mut Changes, paths: impl Iterator<Item = PathBuf>) -> Result<bool> {
     let found: Vec<_> = paths.filter(|path| path.exists()).collect();
     for path in &found {

@@ -59,7 +59,7 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
     Ok(())
 }
 
-/// Returns whether the group is new.
+/// Sets up the `shoal` group, and returns whether it had to be created.
 fn set_up_group(changes: &mut Changes, user: Option<&str>) -> Result<bool> {
     let groups = user.map(|user| system::output(&["id", "-nG", "--", user])).transpose()?;
     let is_new = !system::has_group();
@@ -118,7 +118,7 @@ fn write_each(changes: &mut Changes, files: &[File], mode: u32) -> Result<bool> 
     Ok(!outdated.is_empty())
 }
 
-/// Returns when the daemon serves its socket.
+/// Restarts the daemon, and waits until it serves its socket.
 fn restart() -> Result<()> {
     system::run(&["timeout", START_SECONDS_MAX, "systemctl", "restart", UNIT]).map_err(|error| {
         // `--unit` would include systemd's own messages, which would push the daemon's error out of

@@ -9,13 +9,13 @@ use std::process::{Command, Stdio};
 pub(super) const UNIT: &str = "shoal.service";
 /// The daemon lets the members of this group use its socket.
 pub(super) const GROUP: &str = "shoal";
-/// The running program, even if its file was replaced.
+/// The path of the running executable. It works even if the file has been replaced.
 pub(super) const OWN_BINARY: &str = "/proc/self/exe";
 const LOCK: &str = "/run/shoal-install.lock";
 
 /// An exclusive lock on the installation, released when dropped.
 pub(super) struct Installation {
-    /// The files belong to the package manager.
+    /// Whether the installed files belong to the package manager.
     pub(super) is_packaged: bool,
     _lock: File,
 }
@@ -29,7 +29,8 @@ impl Installation {
         }
         if !Path::new("/run/systemd/system").exists() {
             return Err(CliError::refused(
-                "this machine does not run systemd: have its own service manager start `shoal daemon`",
+                "this machine does not run systemd: configure its service manager to start `shoal \
+                 daemon`",
             ));
         }
         let is_packaged = PACKAGE_UNITS.iter().any(|unit| Path::new(unit).exists());
@@ -44,7 +45,7 @@ impl Installation {
     }
 }
 
-/// What systemd knows about a unit. One that does not exist is neither active nor enabled.
+/// The state of a systemd unit. A unit that does not exist is neither active nor enabled.
 #[derive(Default)]
 pub(super) struct Unit {
     pub(super) is_active: bool,

@@ -47,7 +47,8 @@ pub fn top_of(dir: &Path, tag: Option<&str>) -> Option<String> {
     Some(found?.digest)
 }
 
-/// The daemon names a blob only by a digest, so its path stays inside the layout.
+/// Parses a digest, and returns it with the blob's relative path. The daemon can supply only a
+/// digest, so the path can't leave the layout.
 fn blob_path(digest: &str) -> Result<(Digest, PathBuf)> {
     let digest: Digest = digest.parse().map_err(|_| Status::invalid("a digest is malformed"))?;
     let path = Path::new("blobs").join(digest.algorithm().name()).join(digest.hex());
@@ -93,7 +94,8 @@ pub(super) async fn serve_read(dir: PathBuf, mut call: Call) -> Result<()> {
     Ok(())
 }
 
-/// A manifest becomes the layout's only image, as `latest`.
+/// Serves a call that writes a blob. A top-level manifest becomes the layout's only image, tagged
+/// `latest`.
 pub(super) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
     let first: WriteRequest = call.input.one().await?;
     let (digest, path) = blob_path(&first.expected)?;

@@ -1,4 +1,5 @@
-//! The client's end of a session, for `shoal build`. It serves only what its user has named.
+//! The client's side of a BuildKit session, for `shoal build`. It serves only the resources that
+//! the user has specified.
 
 mod layout;
 
@@ -35,7 +36,7 @@ pub struct SessionOffer {
     pub outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
     /// OCI layouts that the build may read, by id.
     pub readable: BTreeMap<String, PathBuf>,
-    /// OCI layouts that it may write a cache into.
+    /// OCI layouts that the build may write a cache into.
     pub writable: BTreeMap<String, PathBuf>,
 }
 
@@ -51,7 +52,8 @@ impl SessionOffer {
 
 async fn answer(offer: Arc<Mutex<SessionOffer>>, mut call: Call) -> Result<()> {
     let offer = || offer.lock();
-    let missing = || Status::new(code::NOT_FOUND, "the client does not offer that");
+    let missing =
+        || Status::new(code::NOT_FOUND, "the client does not provide the requested resource");
     let agent = |id: &str| offer().agents.get(id).cloned().ok_or_else(missing);
     match call.path.as_str() {
         CHECK_AGENT => {

@@ -1,4 +1,5 @@
-//! What is stored, what a fresh clone gets, and what nobody gets.
+//! Tests which variables the cluster stores, which ones a fresh clone receives, and which ones are
+//! never revealed.
 
 use super::*;
 use crate::{Input, Supply, convert, edited, load_with};
@@ -67,7 +68,7 @@ fn a_local_file_that_differs_is_named_and_the_environment_is_not() {
     let (_, cluster) = first_deployment(&[]);
     let old = [(".env", "PW=pw0"), ("web.env", "GONE=1")];
     let (_, taken) = deploy(FILE, &old, &[], &cluster).unwrap();
-    // A line that only the local file has is no difference.
+    // `GONE` exists only in the local file, so it is not reported as a difference.
     let expected = r#"{".env": {"PW"}, "web.env": {"MODE"}}"#;
     assert_eq!(format!("{:?}", taken.differences), expected);
     let (_, taken) = deploy(FILE, &LAPTOP, &[("PW", "pw2")], &cluster).unwrap();
@@ -101,9 +102,9 @@ fn a_stored_variable_opens_no_secret_and_nothing_of_this_computer() {
         ("environment: [KEY]", "", "only secrets use"),
         ("configs: [c]", "configs: {c: {environment: KEY}}", "only secrets use"),
         ("secrets: [new]", "secrets: {new: {content: 'a${KEY}'}}", "only secrets use"),
-        ("env_file: '${FILE}'", "", "can't choose"),
-        ("environment: ['${NAME}']", "", "can't choose"),
-        ("configs: [c]", "configs: {c: {environment: '${NAME}'}}", "can't choose"),
+        ("env_file: '${FILE}'", "", "must not determine"),
+        ("environment: ['${NAME}']", "", "must not determine"),
+        ("configs: [c]", "configs: {c: {environment: '${NAME}'}}", "must not determine"),
     ] {
         let file = format!("services: {{a: {{image: x, {service}}}}}\n{rest}");
         let error = deploy(&file, &[], &[("TOKEN", "own")], &cluster).unwrap_err().to_string();
@@ -142,7 +143,8 @@ fn the_usual_env_file_stays_private_when_another_takes_its_place() {
     assert!(private.contains(Path::new("/app/.env")), "{private:?}");
 }
 
-/// The stack, and what the cluster answers afterwards.
+/// Deploys the test file for the first time. Returns the stack, and the variables that the cluster
+/// reports afterwards.
 fn first_deployment(environment: &[(&str, &str)]) -> (Stack, StackVariables) {
     first_deployment_of(FILE, &LAPTOP, environment)
 }

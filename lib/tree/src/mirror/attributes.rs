@@ -37,8 +37,8 @@ impl Attributes {
         Ok(Self { mode, uid, gid, mtime: mtime(&node.stat), xattrs: xattrs(&c_path(node)?)? })
     }
 
-    /// Changes only what differs. The order matters: a new owner clears capabilities and the
-    /// set-user-ID bit, and an ACL changes the mode.
+    /// Applies these attributes to `node`, changing only those that differ. The order matters: a
+    /// new owner clears capabilities and the set-user-ID bit, and an ACL changes the mode.
     pub(super) fn apply(&self, node: &Node) -> io::Result<()> {
         if (node.stat.st_uid, node.stat.st_gid) != (self.uid, self.gid) {
             let uid = Some(self.uid.into());

@@ -49,7 +49,8 @@ pub(super) fn names(dir: &Node, space: &mut usize) -> io::Result<Vec<Vec<u8>>> {
         names.push(name);
     }
     names.sort_unstable();
-    // A name that is removed and made again meanwhile can be listed twice.
+    // Remove duplicates, because a name that is deleted and recreated during the listing can appear
+    // twice.
     names.dedup();
     Ok(names)
 }

@@ -1,4 +1,4 @@
-//! What the source's side knows about the destination.
+//! The source side's record of the files that the destination already has.
 //!
 //! This is only an optimisation: a file that is not recorded here is copied again in full. If a
 //! destination file has several hard links, at most one of them is recorded, so an in-place change
@@ -25,8 +25,8 @@ pub(super) type Directory = BTreeMap<Vec<u8>, Known>;
 pub(super) enum Known {
     Directory(Directory),
     File {
-        /// The destination's file equals the source's for as long as the source's file has this
-        /// `Stamp`.
+        /// The source file's `Stamp` when it was copied. The destination's file is up to date as
+        /// long as that is unchanged.
         stamp: Option<Stamp>,
         /// The sorted digests of the chunks in the destination file.
         pieces: Vec<Digest>,
@@ -48,7 +48,8 @@ impl Stamp {
         Self { inode: (stat.st_dev, stat.st_ino), ctime, size: stat.st_size }
     }
 
-    /// Whether any change after `now` gives a different `Stamp`.
+    /// Whether the change time is old enough that any change after `now` will produce a different
+    /// `Stamp`.
     pub(super) fn is_settled(&self, now: SystemTime) -> bool {
         let since_epoch = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let limit = since_epoch.saturating_sub(SETTLE_TIME);
@@ -56,7 +57,7 @@ impl Stamp {
     }
 }
 
-/// The bytes of memory that are left for remembering the destination's names and pieces.
+/// The memory, in bytes, that is left for recording the destination's file names and chunk digests.
 pub(super) struct Space(usize);
 
 impl Space {

@@ -10,7 +10,7 @@ pub(super) const ENTRY_WEIGHT_BYTES: u64 = 16 << 10;
 /// If a pass does less work than this, another early pass is not worthwhile.
 const SETTLED_BYTES: u64 = 1 << 20;
 
-/// What a pass may assume about its source.
+/// The kind of pass, which determines whether the source may change while it is copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Pass {
     /// The source may change, so the copy may be torn.
@@ -29,15 +29,16 @@ pub struct Limits {
     pub free_bytes_min: u64,
 }
 
-/// What a pass has done.
+/// Statistics about one pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Summary {
-    /// Names of any kind.
+    /// The number of directory entries, of any file type.
     pub entries: u64,
     /// The number of files that the pass had to examine.
     pub changed_entries: u64,
     pub read_bytes: u64,
-    /// Content that the destination did not have. Blocks that are shared by reflink don't count.
+    /// The bytes of content that the destination lacked. Blocks that are shared by reflink don't
+    /// count.
     pub sent_bytes: u64,
 }
 

@@ -39,7 +39,7 @@ const STAMPED: [FsType; 3] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAG
 /// breaks the lease.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 
-/// Where the steps go.
+/// The consumer of the steps that a pass produces.
 pub(super) trait Target {
     /// Handles any step other than `Piece`.
     fn step(&mut self, step: Step) -> io::Result<()>;
@@ -164,7 +164,8 @@ impl Reader<'_> {
             Some(Known::Directory(_)) | None => None,
         };
         self.summary.changed_entries += 1;
-        // The last pass must finish quickly, and would gain nothing from writing pages back.
+        // Only an early pass records a file's `Stamp` for later passes, which requires writing the
+        // file's pages back. The last pass must finish quickly, and would gain nothing from that.
         let is_trusted =
             self.has_stamps && self.pass == Pass::Early && stamp.is_settled(SystemTime::now());
         let attributes = Attributes::of(node)?;
@@ -200,7 +201,7 @@ impl Reader<'_> {
             return Ok(Some(first.clone()));
         }
         let spent = self.first_names_budget.spend(&self.path);
-        spent.map_err(|_| unsupported("too many files have several names"))?;
+        spent.map_err(|_| unsupported("too many files have multiple hard links"))?;
         self.first_names.insert(inode, self.path.clone());
         Ok(None)
     }
@@ -215,7 +216,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads up to `size`, however the file grows or shrinks meanwhile.
+    /// Reads the file's content up to `size`, even if the file grows or shrinks meanwhile.
     fn content(&mut self, file: &File, size: u64, known: &[Digest]) -> io::Result<Vec<Digest>> {
         const PIECE: u64 = PIECE_BYTES_MAX as u64;
         let mut pieces = Vec::new();
@@ -246,14 +247,16 @@ impl Reader<'_> {
     fn check_still(&self, node: &Node) -> io::Result<()> {
         if self.pass == Pass::Last && Stamp::of(&fstat(&node.fd)?) != Stamp::of(&node.stat) {
             return Err(io::Error::other(
-                "it changed during the last pass: stop the program that writes it from outside",
+                "the file changed during the last pass of the copy: stop the external program \
+                 that writes to it",
             ));
         }
         Ok(())
     }
 }
 
-/// Unlike `fdatasync` this neither commits the journal nor flushes the disk's cache.
+/// Writes the file's dirty pages back. Unlike `fdatasync`, this neither commits the journal nor
+/// flushes the disk's cache.
 fn write_back(file: &File) -> io::Result<()> {
     // Only with all three flags does the kernel also include pages whose write-back is already in
     // progress.

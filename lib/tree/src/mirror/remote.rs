@@ -60,7 +60,7 @@ pub struct Receiver {
 }
 
 impl Sender {
-    /// The path of the directory is trusted.
+    /// Creates a sender for the directory `root`, whose path is trusted.
     pub fn new(root: PathBuf) -> Self {
         Self { root, previous: None }
     }
@@ -137,8 +137,8 @@ impl Receiver {
     }
 }
 
-/// Reads the receiver's steps up to the end of a directory. A receiver that lies harms only its own
-/// copy.
+/// Reads the receiver's listing up to the end of a directory. A false listing can only corrupt the
+/// receiver's own copy.
 fn read_listing(
     wire: &mut Wire<'_>,
     space: &mut Space,

@@ -13,7 +13,7 @@ pub(super) const PIECE_BYTES_MAX: usize = 32 << 10;
 pub(super) enum Step {
     Enter(Vec<u8>),
     Leave(Attributes),
-    /// The file is as the last pass left it.
+    /// The file is unchanged since the previous pass.
     Keep(Vec<u8>),
     /// Another hard link to the file at the path `first`.
     Link {
@@ -53,8 +53,8 @@ pub(super) struct Digest(u64, u64);
 /// How the two sides of a pass compute digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HashFunction {
-    /// Only for a peer that does not know BLAKE3. SHA-256 is many times slower on a CPU without
-    /// instructions for it, and the tasks wait while the last pass hashes.
+    /// Used only with a peer that does not support BLAKE3. SHA-256 is many times slower on a CPU
+    /// without instructions for it, and the tasks wait while the last pass computes hashes.
     Sha256,
     Blake3,
 }

@@ -46,7 +46,8 @@ impl Site {
         Self::inside(&std::env::temp_dir())
     }
 
-    /// Each pass syncs, which takes long on a disk that other tests use.
+    /// Creates the directories on a tmpfs, because each pass syncs, which is slow on a disk that
+    /// other tests use.
     fn in_memory() -> Self {
         Self::inside(Path::new("/dev/shm"))
     }
@@ -66,7 +67,7 @@ impl Site {
         self.dir.path().join(name)
     }
 
-    /// Returns the summary of the pass over the stream.
+    /// Runs a pass for both copies, and returns the summary of the pass over the stream.
     fn pass(&mut self, pass: Pass) -> Summary {
         let limits = Limits::default();
         self.local.pass(pass, &limits).unwrap();
@@ -89,7 +90,7 @@ impl Site {
         summary
     }
 
-    /// Makes passes until all files are trusted.
+    /// Runs early passes until one has no file to examine.
     fn settle(&mut self) {
         let start = Instant::now();
         while self.pass(Pass::Early).changed_entries > 0 {
@@ -98,7 +99,7 @@ impl Site {
         }
     }
 
-    /// Plays a sender that says `steps`. The bytes of a piece are zeros.
+    /// Feeds `steps` to the receiver, as a sender would. Every chunk consists of zeros.
     fn receive(&mut self, steps: &[Step]) -> io::Result<Pass> {
         let mut said = io::Cursor::new(Vec::new());
         let mut wire = Wire::new(&mut said, true);
@@ -142,7 +143,8 @@ fn random_trees_arrive_through_random_changes_and_restarts() {
         for round in 0..6 {
             (0..30).for_each(|_| drop(random.change(&site.from)));
             if round == 3 {
-                // A destination with unknown content, as after a crash.
+                // Make random changes to the destination, so that its content is unknown, as after
+                // a crash.
                 (0..20).for_each(|_| drop(random.change(&site.path("far"))));
                 site.receiver = Receiver::new(site.path("far"));
             }
@@ -189,7 +191,7 @@ fn the_last_pass_reads_only_changed_files_and_believes_no_modification_time() {
         Summary { entries: 4, changed_entries: 1, read_bytes: 20 * PIECE, sent_bytes: PIECE };
     assert_eq!(site.finish(), expected);
 
-    // A new sender learns what is there.
+    // A new sender gets the destination's listing, and so sends no content again.
     site.sender = Sender::new(site.from.clone());
     assert_eq!(site.finish().sent_bytes, 0);
 }
@@ -201,13 +203,13 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
         file.set_len(4_096).unwrap();
         let length = 4_096.try_into().unwrap();
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: the mapping is new, and the file is as long.
+        // SAFETY: the mapping is new, and the file is as long as the mapping.
         let page = unsafe { mmap(None, length, access, MapFlags::MAP_SHARED, &file, 0) }.unwrap();
         // SAFETY: the page is mapped for writing.
         let write = |value: u8| unsafe { page.cast::<u8>().write_volatile(value) };
         write(1);
-        // No early pass may run before the file's `Stamp` is old: the copies would then sync the
-        // page to the disk.
+        // Wait until the file's `Stamp` is old enough to be trusted. An early pass before then
+        // would sync the mapped page to the disk.
         let stamp = super::known::Stamp::of(&nix::sys::stat::fstat(&file).unwrap());
         while !stamp.is_settled(SystemTime::now()) {
             std::thread::sleep(Duration::from_millis(50));
@@ -239,7 +241,7 @@ fn a_task_that_swaps_links_gets_nothing_from_outside() {
         scope.spawn(|| {
             let dir = File::open(&from).unwrap();
             let flags = nix::fcntl::RenameFlags::RENAME_EXCHANGE;
-            // The time ends this thread if an assertion below fails.
+            // The time limit ends this thread if an assertion below fails.
             while !is_over.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(30) {
                 for (one, other) in [("dir", "dir.other"), ("file", "file.other"), ("file", "pipe")]
                 {
@@ -313,14 +315,14 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
     for steps in cases {
         let mut site = Site::in_memory();
         let before = witness(&site.path("outside"));
-        // The end is in order, so that only the steps of the case can be the reason.
+        // Append a valid final step, so that only the test case's own steps can cause the error.
         let error =
             site.receive(&[steps.clone(), vec![Step::Leave(own(0o700))]].concat()).unwrap_err();
         assert_ne!(error.kind(), ErrorKind::UnexpectedEof, "{steps:?}");
         assert_eq!(witness(&site.path("outside")), before, "{steps:?}");
     }
 
-    // A link that an earlier pass has left is replaced, and not written through.
+    // A symlink from an earlier pass must be replaced by the new file, and not written through.
     let mut site = Site::in_memory();
     let before = witness(&site.path("outside"));
     site.receive(&[special("a", libc::S_IFLNK, "../outside/canary"), Step::Leave(own(0o700))])
@@ -375,7 +377,8 @@ fn a_huge_file_of_holes_costs_nothing() {
     }
 }
 
-/// Describes every name below `root` by paths alone, and shares no code with the mirror.
+/// Takes a snapshot of every file below `root` for comparison. It uses plain path operations, and
+/// shares no code with the mirror.
 fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![PathBuf::new()];
@@ -395,7 +398,8 @@ fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
             let is_data =
                 |at| nix::unistd::lseek(&file, at, nix::unistd::Whence::SeekData) == Ok(at);
             holes.extend((0..meta.len().cast_signed()).step_by(4_096).filter(|at| !is_data(*at)));
-            // XFS shows space that it has allocated ahead as data once it was read.
+            // Don't compare holes on XFS, which reports preallocated space as data once it has been
+            // read.
             if fstatfs(&file).unwrap().filesystem_type() == XFS_SUPER_MAGIC {
                 holes.clear();
             }
@@ -435,7 +439,8 @@ impl Random {
         (self.0 >> 33) % bound
     }
 
-    /// Few names, so that changes meet. No link leads anywhere.
+    /// Returns a random path. It uses few names, so that changes often hit the same file. All
+    /// symlinks in the tree are dangling.
     fn path(&mut self, root: &Path) -> PathBuf {
         let names: [&[u8]; 4] = [b"a", b"b", b"c\n", b"\xff"];
         let mut path = root.to_owned();
@@ -445,7 +450,8 @@ impl Random {
         path
     }
 
-    /// Many changes don't fit the file that they meet, and fail.
+    /// Makes one random change. It often fails, because the change does not suit the file at the
+    /// chosen path.
     fn change(&mut self, root: &Path) -> io::Result<()> {
         let path = self.path(root);
         let other = self.path(root);

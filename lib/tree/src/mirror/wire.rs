@@ -28,9 +28,9 @@ pub(super) struct Wire<'a> {
     batch: Vec<u8>,
     /// Total size of the chunks that the batch refers to without including their content.
     named_bytes: usize,
-    /// Whether pieces that the peer lacks are sent.
+    /// Whether the content of chunks that the peer lacks is sent.
     has_content: bool,
-    /// SHA-256, until the sides have agreed on another.
+    /// The hash function for chunk digests. It is SHA-256 until both sides agree on another.
     pub(super) hash: HashFunction,
 }
 

@@ -48,7 +48,7 @@ struct Level {
     /// The names that the directory contained when the writer entered it, and that no [`Step`] from
     /// the sender has reached yet. In reverse order, so the next name is at the end.
     ahead: Vec<Vec<u8>>,
-    /// The name in the last step.
+    /// The file name in the most recent step.
     name: Vec<u8>,
     names_space: usize,
 }
@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
         self.levels.is_empty()
     }
 
-    /// The file that the last step was about.
+    /// Returns the path of the file in the most recent step.
     pub(super) fn path(&self) -> Vec<u8> {
         self.levels.iter().fold(Vec::new(), |path, level| join(&path, &level.name))
     }
@@ -97,7 +97,7 @@ impl<'a> Writer<'a> {
                 if self.advance(&name)? {
                     Ok(())
                 } else {
-                    Err(invalid("the copy of an earlier pass is gone"))
+                    Err(invalid("a file that was copied in an earlier pass is missing"))
                 }
             }
             Step::Link { name, first } => self.link(&name, &first),
@@ -119,15 +119,16 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes a piece unless the open file has it already. Returns whether it was missing.
+    /// Writes a chunk, unless the open file already contains it. Returns whether it had to be
+    /// written.
     pub(super) fn repair(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
         self.reach(offset, data.len())?;
         let open = self.file()?;
         if open.position > open.dense_until && offset < open.old_size {
             open.dense_until = files::next_hole(&open.file, offset)?.unwrap_or(0);
         }
-        // Zeros that were explicitly written in the source must not remain a hole here, because
-        // they reserve disk space.
+        // Skip the write only if the range has no hole. Zeros that were explicitly written in the
+        // source reserve disk space, so they must not remain a hole here.
         if open.position <= open.dense_until && self.read(offset, data.len())? == Some(data) {
             return Ok(false);
         }
@@ -142,7 +143,8 @@ impl<'a> Writer<'a> {
         }
         let limits = self.limits;
         let open = self.file()?;
-        // The kernel shares a partial last block only at the end of both files.
+        // Truncate a longer file first, because the kernel reflinks a partial last block only at
+        // the end of both files.
         if open.old_size > size {
             open.file.set_len(size)?;
         }
@@ -234,12 +236,13 @@ impl<'a> Writer<'a> {
         let mut file = None;
         for part in first.split(|byte| *byte == b'/') {
             let next = files::child(file.as_ref().unwrap_or(root), part)?;
-            file = Some(next.ok_or_else(|| invalid("a hard link leads to no file"))?);
+            file = Some(next.ok_or_else(|| invalid("the target of a hard link does not exist"))?);
         }
         let file = file.ok_or_else(out_of_order)?;
         let inode = |node: &Node| (node.stat.st_dev, node.stat.st_ino);
         if self.claim(name, &|there| inode(there) == inode(&file))?.is_none() {
-            // This follows only the link in `/proc`, even if the file is a link itself.
+            // `AT_SYMLINK_FOLLOW` follows only the descriptor's link in `/proc`, even if the file
+            // is itself a symlink.
             let follow = AtFlags::AT_SYMLINK_FOLLOW;
             linkat(AT_FDCWD, &file.by_descriptor(), &self.dir()?.fd, name, follow)?;
         }
@@ -260,7 +263,7 @@ impl<'a> Writer<'a> {
             kind @ (libc::S_IFIFO | libc::S_IFSOCK | libc::S_IFCHR | libc::S_IFBLK) => {
                 mknodat(dir, name, SFlag::from_bits_truncate(kind), Mode::S_IRUSR, device)?;
             }
-            _ => return Err(invalid("a special file is of no known kind")),
+            _ => return Err(invalid("a special file has an unknown type")),
         }
         attributes.apply(&self.made(name)?)
     }
@@ -288,7 +291,8 @@ impl<'a> Writer<'a> {
         let end = end.filter(|_| offset >= open.position && length <= PIECE_BYTES_MAX);
         let start = std::mem::replace(&mut open.position, end.ok_or_else(out_of_order)?);
         if start < open.old_size && open.old_size <= offset {
-            // btrfs would otherwise fill the block in which the file used to end.
+            // Truncate the old content first. Otherwise btrfs would fill the block that contains
+            // the old end of the file.
             open.file.set_len(start)?;
             open.old_size = start;
         } else if start < offset.min(open.old_size)
@@ -300,7 +304,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// `None` if the open file ends too early.
+    /// Reads a range of the open file. Returns `None` if the file ends before the range does.
     fn read(&mut self, offset: u64, length: usize) -> io::Result<Option<&[u8]>> {
         let open = self.open.as_ref().ok_or_else(out_of_order)?;
         match open.file.read_exact_at(&mut self.buffer[..length], offset) {
@@ -310,7 +314,7 @@ impl<'a> Writer<'a> {
     }
 
     fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        // A single byte can take a whole block.
+        // Charge a minimum size, because even a single byte can occupy a whole block.
         self.spend((data.len() as u64).max(ENTRY_WEIGHT_BYTES))?;
         self.file()?.file.write_all_at(data, offset)
     }
@@ -327,7 +331,8 @@ impl<'a> Writer<'a> {
         attributes.apply(&Node::new(file.into())?)
     }
 
-    /// Fails before the file system gets too full for the other programs that use it.
+    /// Accounts for `bytes` that are about to be written. Fails before the file system gets too
+    /// full for the other programs that use it.
     fn spend(&mut self, bytes: u64) -> io::Result<()> {
         if let Some(left) = self.credit_bytes.checked_sub(bytes) {
             self.credit_bytes = left;

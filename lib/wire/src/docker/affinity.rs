@@ -4,15 +4,17 @@ use super::labels::Form;
 use crate::define::objects;
 
 objects! {
-    /// A service that tasks run near or apart from. As text it is `SERVICE[,by=LABEL][,prefer]`.
+    /// An affinity or anti-affinity to another service. Its text form is
+    /// `SERVICE[,by=LABEL][,prefer]`.
     pub struct Affinity {
         /// The other service's name.
         service: String,
     } omitempty {
-        /// The node label whose values are the places, such as `zone`. Without it, each node is a
-        /// place.
+        /// The node label that defines the topology domains, such as `zone`. Without it, each node
+        /// is its own domain.
         by: Option<String>,
-        /// Makes it a preference. Otherwise it is a rule, and a task waits rather than break it.
+        /// Whether this is only a preference. Otherwise it is a hard rule, and a task stays pending
+        /// rather than violate it.
         prefer: bool,
     }
 }
@@ -34,7 +36,8 @@ fn parse(text: &str) -> Option<Affinity> {
     let mut affinity = Affinity { service, by: None, prefer: false };
     for part in parts {
         match part.split_once('=') {
-            // Constraints and spreads write a node's label with this prefix.
+            // Also accept the prefix `node.labels.`, with which constraints and spread preferences
+            // name a node label.
             Some(("by", label)) if affinity.by.is_none() && !label.is_empty() => {
                 affinity.by = Some(label.strip_prefix("node.labels.").unwrap_or(label).to_owned());
             }

@@ -1,11 +1,11 @@
-//! The settings of autoscaling, which flags, labels and stacks write with the same keys.
+//! Autoscaling settings. Flags, labels and stack files all use the same keys for them.
 
 use super::labels::{Form, LabelError, MILLISECONDS_OR_ZERO, Transfer};
 use super::volume_policy::{SettingError, Settings, set_one};
 use crate::define::objects;
 
 const LABEL: &str = "shoal.autoscale";
-/// The settings beside the range of replicas, as an error lists them.
+/// The keys of the settings other than the replica range, formatted for an error message.
 pub const KEYS: &str = "cpu, memory, down-delay or warm-up";
 
 objects! {
@@ -13,26 +13,27 @@ objects! {
     /// CPU.
     pub struct Autoscale {} omitempty {
         replicas: Option<ReplicaRange>,
-        /// The mean use to aim for, from 1 to 90: a share of a task's limit, or else of its
-        /// reservation, or else of one CPU.
+        /// The target mean CPU usage in percent, from 1 to 90. It is relative to a task's limit, or
+        /// else to its reservation, or else to one CPU.
         #[serde(rename = "CPUPercent")]
         cpu_percent: Option<u8>,
-        /// The same for memory, which needs a limit or a reservation.
+        /// The target mean memory usage in percent. It requires a memory limit or reservation.
         memory_percent: Option<u8>,
-        /// How long fewer replicas must have been enough before any is removed. The default is 5
-        /// minutes.
+        /// How long the load must have needed fewer replicas before the service is scaled down. The
+        /// default is 5 minutes.
         down_delay_ms: Option<u64>,
-        /// How long a task must have served before its use counts. The default is 30 s.
+        /// How long a task must have been serving before its usage is taken into account. The
+        /// default is 30 s.
         warm_up_ms: Option<u64>,
     }
 
-    /// The least and the most replicas. As text it is `MIN-MAX`.
+    /// The minimum and maximum number of replicas. The text form is `MIN-MAX`.
     pub struct ReplicaRange { min: u64, max: u64 }
 }
 
-/// `MIN-MAX`.
+/// The text form of a replica range: `MIN-MAX`.
 pub const RANGE: Form<ReplicaRange> = Form {
-    expected: "the least and the most replicas, such as 2-10",
+    expected: "the minimum and maximum number of replicas, such as 2-10",
     parse: |text| {
         let (min, max) = text.split_once('-')?;
         Some(ReplicaRange { min: min.parse().ok()?, max: max.parse().ok()? })
@@ -40,8 +41,8 @@ pub const RANGE: Form<ReplicaRange> = Form {
     show: |range| format!("{}-{}", range.min, range.max),
 };
 
-/// A whole percentage. The sign is required, because a bare number could be taken for CPUs or
-/// bytes.
+/// An integer percentage. The `%` sign is required, because a bare number could be mistaken for
+/// CPUs or bytes.
 pub const PERCENT: Form<u8> = Form {
     expected: "a percentage such as 70%",
     parse: |text| text.strip_suffix('%')?.parse().ok(),

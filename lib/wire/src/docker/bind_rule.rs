@@ -1,16 +1,17 @@
-//! How the binds of a service restrict the nodes of its tasks.
+//! Rules by which a service's bind mounts restrict the nodes that its tasks may run on.
 
 use super::labels::{Form, LabelError, Transfer};
 use crate::define::{objects, words};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The label of a rule is this, and the target of its mount.
+/// The prefix of a bind rule's label. The mount's target path follows it.
 const LABEL_PREFIX: &str = "shoal.bind.";
 const CREATE: &str = ",create";
 const MANY_WRITERS: &str = ",many-writers";
 
 const RULE: Form<BindRule> = Form {
-    expected: "none, one, each or shared, and perhaps `,create` and then `,many-writers` after it",
+    expected: "none, one, each or shared, optionally followed by `,create` and then \
+         `,many-writers`",
     parse: |text| {
         let many_writers = text.ends_with(MANY_WRITERS);
         let text = text.strip_suffix(MANY_WRITERS).unwrap_or(text);
@@ -24,17 +25,18 @@ const RULE: Form<BindRule> = Form {
 };
 
 words! {
-    /// What the source of a bind holds: no data of the service, one set of data on one node, a set
-    /// for each replica, or the same data on all nodes.
+    /// The kind of data in a bind mount's source: none of the service's data, one data set on one
+    /// node, one data set per replica, or the same data on all nodes.
     pub enum BindData { None = "none", One = "one", Each = "each", Shared = "shared" }
 }
 
 objects! {
-    /// With a rule, a task goes only to nodes that have the source, and stays with its data.
+    /// A placement rule for a bind mount. A task is scheduled only on nodes that have the mount's
+    /// source, and stays on the node that has its data.
     pub struct BindRule { data: BindData } omitempty {
-        /// The first deployment of the service in a stack makes the source, if no node has it.
+        /// If no node has the source, the first deployment of the service in a stack creates it.
         create: bool,
-        /// The data is for sharing, so it may get a second writer.
+        /// The data is meant to be shared, so more than one writer is allowed.
         many_writers: bool,
     }
 }

@@ -95,11 +95,11 @@ objects! {
     } omitempty {
         /// With `size`: the bytes that the container has written.
         size_rw: Option<i64>,
-        /// With `size`: those bytes and the image's.
+        /// With `size`: the bytes that the container has written, plus the size of its image.
         size_root_fs: Option<i64>,
     }
 
-    /// Where a container is in its life.
+    /// The lifecycle state of a container.
     pub struct ContainerState {
         status: String,
         running: bool,

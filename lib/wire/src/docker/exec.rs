@@ -1,4 +1,4 @@
-//! Further programs that run in a container.
+//! Exec instances: additional processes that run in an existing container.
 
 use crate::define::{objects, objects_named};
 use crate::go;

@@ -6,9 +6,9 @@ use crate::define::objects;
 use std::collections::BTreeMap;
 
 objects! {
-    /// Part of a request to create, and of an inspected container. It is also the body of an
-    /// update, which can change only the limits and the restart policy. Sizes are bytes, CPU times
-    /// are microseconds, and zero means the default.
+    /// The host-dependent settings of a container, as sent in a create request and returned by
+    /// inspect. It is also the body of an update, which can change only the limits and the restart
+    /// policy. Sizes are bytes, CPU times are microseconds, and zero means the default.
     pub struct HostConfig {
         binds: Option<Vec<String>>,
         #[serde(rename = "ContainerIDFile")]
@@ -87,7 +87,7 @@ objects! {
         readonly_paths: Option<Vec<String>>,
     } omitempty {
         annotations: Labels,
-        /// Only API 1.40 had it. Shoal refuses it.
+        /// This field exists only in API 1.40. Shoal rejects it.
         capabilities: Vec<String>,
         storage_opt: Labels,
         tmpfs: Labels,
@@ -115,7 +115,7 @@ objects! {
         host_port: String,
     }
 
-    /// When the engine starts a container again.
+    /// The policy that decides when the engine restarts a container.
     pub struct RestartPolicy {
         /// `no`, `always`, `unless-stopped` or `on-failure`. In an update, empty means no change.
         name: String,

@@ -17,7 +17,7 @@ objects! {
         parent_id: String,
         repo_digests: Vec<String>,
         repo_tags: Vec<String>,
-        /// The layers that another image has too; -1 if they were not counted.
+        /// The size of the layers that are shared with other images; -1 if it was not computed.
         shared_size: i64,
         size: i64,
     } omitempty {
@@ -67,7 +67,7 @@ objects! {
         layers: Vec<String>,
     }
 
-    /// What only this node knows about an image.
+    /// Image metadata that is local to this node.
     pub struct ImageMetadata { last_tag_time: String }
 
     /// One manifest of an image, shown with `manifests=1`.
@@ -82,10 +82,10 @@ objects! {
         kind: String,
     } omitempty { image_data: Option<ImageData>, attestation_data: Option<AttestationData> }
 
-    /// The space that a [`Manifest`] takes: its blobs, and those together with its unpacked layers.
+    /// The disk usage of a [`Manifest`]: its blobs alone, and its blobs plus its unpacked layers.
     pub struct ManifestSize { content: i64, total: i64 }
 
-    /// The details of a [`Manifest`] that can run.
+    /// The details of a [`Manifest`] that is a runnable image.
     pub struct ImageData {
         platform: Platform,
         size: UnpackedSize,
@@ -96,7 +96,7 @@ objects! {
     /// The space that the unpacked layers take.
     pub struct UnpackedSize { unpacked: i64 }
 
-    /// The details of a [`Manifest`] that holds statements about another.
+    /// The details of a [`Manifest`] that contains attestations about another manifest.
     pub struct AttestationData {
         #[serde(rename = "For")]
         subject: String,
@@ -156,7 +156,7 @@ objects_named! {
     }
 }
 
-/// One step of the removal of an image: a name or an id.
+/// One result of removing an image: a name that was untagged, or an id that was deleted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Removed {
     Untagged(String),

@@ -1,8 +1,8 @@
 //! Moves Shoal's own settings between their fields and `shoal.*` labels.
 //!
-//! Docker's client drops the fields that it does not know, but keeps labels. So it sets a setting
-//! by a label, and is shown labels, which it sends back with an update. The names of the labels are
-//! in [`super::settings`].
+//! Docker's client drops unknown fields, but preserves labels. So that client writes a setting as a
+//! label, and receives settings as labels, which it sends back with an update. The names of the
+//! labels are in [`super::settings`].
 
 use super::value::Labels;
 use crate::go::is_default;
@@ -12,9 +12,9 @@ use std::str::FromStr;
 
 const MS_PER_S: u64 = 1_000;
 
-/// A spec that has settings of Shoal's own.
+/// A spec that has Shoal-specific settings.
 pub trait HasSettings {
-    /// Moves each setting in the given direction.
+    /// Moves each setting between its field and its label, in the given direction.
     fn transfer(&mut self, direction: Direction) -> Result<(), LabelError>;
 
     /// Moves the settings out of the labels. A label overrides its field.
@@ -27,19 +27,19 @@ pub trait HasSettings {
 
     /// Moves the settings into labels, for Docker's client.
     fn settings_to_labels(&mut self) {
-        // Only the reading of a label can fail.
+        // The result is ignored: only parsing a label can fail, and this direction parses none.
         drop(self.transfer(Direction::ToLabels));
     }
 }
 
-/// Where settings move to.
+/// The direction in which settings are moved: from labels to fields, or from fields to labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     ToSettings,
     ToLabels,
 }
 
-/// A `shoal.*` label is wrong.
+/// The error for an invalid `shoal.*` label.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid `Labels.{label}`: {reason}")]
 pub struct LabelError {
@@ -47,7 +47,7 @@ pub struct LabelError {
     pub reason: String,
 }
 
-/// How a setting is written as text, in a label or as the value of a flag.
+/// The text format of a setting, used in labels and in the values of flags.
 pub struct Form<T> {
     /// Completes "expected …" in an error.
     pub expected: &'static str,
@@ -56,12 +56,14 @@ pub struct Form<T> {
 }
 
 impl<T: FromStr + ToString> Form<T> {
-    /// A word or a number.
+    /// Returns the format of a word or a number, which uses the type's own `FromStr` and
+    /// `to_string`.
     pub const fn plain(expected: &'static str) -> Self {
         Self { expected, parse: |text| text.parse().ok(), show: T::to_string }
     }
 
-    /// A number that can also be written in other ways.
+    /// Returns the format of a number with a custom `parse` function, which accepts other notations
+    /// too.
     pub const fn parsed(expected: &'static str, parse: fn(&str) -> Option<T>) -> Self {
         Self { expected, parse, show: T::to_string }
     }
@@ -106,14 +108,14 @@ pub const BYTES: Form<i64> = Form {
     ..Form::plain("a size such as 256m")
 };
 
-/// Texts with commas between them.
+/// A comma-separated list of strings.
 pub const LIST: Form<Vec<String>> = Form {
     expected: "a list",
     parse: |text| Some(text.split_terminator(',').map(|item| item.trim().to_owned()).collect()),
     show: |items| items.join(","),
 };
 
-/// Variables and the names of their secrets, as `VARIABLE=SECRET` with commas between them.
+/// A comma-separated list of `VARIABLE=SECRET` pairs, which map variables to the names of secrets.
 pub const SECRET_VARIABLES: Form<Labels> = Form {
     expected: "VARIABLE=SECRET, such as DB_PASSWORD=db-password",
     parse: |text| {
@@ -129,7 +131,7 @@ pub const SECRET_VARIABLES: Form<Labels> = Form {
     },
 };
 
-/// Addresses or blocks of addresses, with commas between them.
+/// A comma-separated list of IP addresses or CIDR blocks.
 pub const BLOCKS: Form<Vec<IpNet>> = Form {
     expected: "addresses or blocks such as 10.0.0.0/8",
     parse: |text| {
@@ -146,14 +148,14 @@ pub const BLOCKS_OR_NONE: Form<Vec<IpNet>> = Form {
     show: |blocks| if blocks.is_empty() { "none".to_owned() } else { (BLOCKS.show)(blocks) },
 };
 
-/// The labels of one spec, while its settings move.
+/// Moves the settings of one spec between their fields and the spec's labels.
 pub(crate) struct Transfer<'a> {
     pub(crate) labels: &'a mut Labels,
     pub(crate) direction: Direction,
 }
 
 impl Transfer<'_> {
-    /// Moves a setting that is unset while it is `None`.
+    /// Moves an optional setting between its field and its label. `None` counts as unset.
     pub(crate) fn optional<T>(
         &mut self,
         label: &str,
@@ -171,7 +173,7 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Moves a setting that is unset while it has its default value.
+    /// Moves a setting between its field and its label. The default value counts as unset.
     pub(crate) fn plain<T: Default + PartialEq>(
         &mut self,
         label: &str,
@@ -184,7 +186,8 @@ impl Transfer<'_> {
         moved
     }
 
-    /// Refuses a label that begins with `prefix` and that no setting has taken.
+    /// Rejects any remaining label that begins with `prefix`, that is, one which matched no
+    /// setting.
     pub(crate) fn refuse_rest(&self, prefix: &str, reason: &str) -> Result<(), LabelError> {
         match self.labels.keys().find(|label| label.starts_with(prefix)) {
             Some(label) if self.direction == Direction::ToSettings => {

@@ -5,10 +5,10 @@ use crate::define::{objects, optional_word, words};
 use serde::{Deserialize as _, Deserializer};
 
 words! {
-    /// What the source of a mount is.
+    /// The type of a mount's source.
     pub enum MountType { Volume = "volume", Bind = "bind", Tmpfs = "tmpfs", Image = "image" }
 
-    /// How mounts below a bind mount pass between host and container; see `mount_namespaces(7)`.
+    /// The mount propagation of a bind mount between host and container; see `mount_namespaces(7)`.
     pub enum Propagation {
         Private = "private",
         RecursivePrivate = "rprivate",
@@ -20,7 +20,7 @@ words! {
 }
 
 objects! {
-    /// Only the options of its own type may be set.
+    /// A mount of a container or a service. Only the options that belong to its type may be set.
     pub struct Mount {} omitempty {
         /// Required.
         #[serde(rename = "Type", deserialize_with = "mount_type")]
@@ -72,7 +72,7 @@ objects! {
     pub struct ImageOptions {} omitempty { subpath: String }
 }
 
-/// The error for a mount's `Type`, in Docker's words.
+/// Returns Docker's error message for an unknown mount `Type`.
 pub fn unknown_type(text: &str) -> String {
     format!("mount type unknown: `{text}`; use bind, volume, tmpfs or image")
 }

@@ -9,7 +9,7 @@ objects! {
     /// The body of `POST /networks/create`.
     pub struct NetworkCreate { name: String } omitempty {
         driver: String,
-        /// `local` or `swarm`. Empty: the driver's own.
+        /// `local` or `swarm`. If empty, the driver's default scope is used.
         scope: String,
         #[serde(rename = "EnableIPv4")]
         enable_ipv4: Option<bool>,
@@ -70,7 +70,8 @@ objects! {
         labels: Labels,
     } omitempty {
         peers: Option<Vec<Peer>>,
-        /// By name, with `verbose`. Containers without a service are under the empty name.
+        /// The services in the network, by name; only with `verbose`. Containers without a service
+        /// are listed under the empty name.
         services: Option<BTreeMap<String, NetworkService>>,
         /// Present since API 1.52.
         status: Option<NetworkStatus>,
@@ -88,7 +89,7 @@ objects! {
         ipv6_address: String,
     }
 
-    /// A node that has addresses of an overlay.
+    /// A node that has addresses in an overlay network.
     pub struct Peer {
         name: String,
         #[serde(rename = "IP")]
@@ -135,7 +136,8 @@ objects! {
         available: u64,
     }
 
-    /// A container's place in one network: what was requested, then what it got.
+    /// A container's endpoint in one network: the requested settings, followed by the assigned
+    /// values.
     pub struct EndpointSettings {
         #[serde(rename = "IPAMConfig")]
         ipam_config: Option<EndpointIpam>,

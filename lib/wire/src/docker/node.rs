@@ -5,13 +5,13 @@ use super::value::{Base64, Labels, Time, Version};
 use crate::define::{objects, words};
 
 words! {
-    /// Whether a node is a member of Raft.
+    /// The role of a node. Only managers are members of Raft.
     pub enum NodeRole { Worker = "worker", Manager = "manager" }
-    /// Whether a node gets new tasks, and whether it keeps those that it has.
+    /// Whether a node accepts new tasks, and whether it keeps its existing tasks.
     pub enum Availability { Active = "active", Pause = "pause", Drain = "drain" }
-    /// Whether the leader reaches a manager.
+    /// Whether the leader can reach a manager.
     pub enum Reachability { Unknown = "unknown", Unreachable = "unreachable", Reachable = "reachable" }
-    /// What the file system of a node's data root is nearly out of.
+    /// The resource that is nearly exhausted on the file system of a node's data root.
     pub enum DiskShortage { Space = "Space", Inodes = "Inodes" }
 
     /// Whether a node has a session with the managers.
@@ -20,14 +20,14 @@ words! {
         Down = "down",
         Ready = "ready",
         Disconnected = "disconnected",
-        /// Only Docker's own client gets this in a list, because it has no other place to show a
-        /// `DiskShortage`.
+        /// Sent only to Docker's own client, in node lists, because that client has no other way to
+        /// show a `DiskShortage`.
         ReadyLowDisk = "ready (low disk)",
     }
 }
 
 objects! {
-    /// What the user sets on a node.
+    /// The user-defined settings of a node.
     pub struct NodeSpec {
         labels: Labels,
         /// Required.
@@ -44,19 +44,19 @@ objects! {
         created_at: Time,
         updated_at: Time,
         spec: NodeSpec,
-        /// Empty until the node has reported.
+        /// Empty until the node has sent its first report.
         description: NodeDescription,
         status: NodeStatus,
     } omitempty {
         manager_status: Option<ManagerStatus>,
-        /// Shoal's own. The node takes no new tasks while it is set.
+        /// A Shoal extension. While this is set, the node accepts no new tasks.
         disk_shortage: Option<DiskShortage>,
-        /// Shoal's own. Those of `restic`, `ssh` and `btrfs` that the node is known to lack. Only
-        /// backups and standby copies need them.
+        /// A Shoal extension: which of the programs `restic`, `ssh` and `btrfs` are known to be
+        /// missing on the node. Only backups and standby copies need them.
         missing_programs: Vec<String>,
     }
 
-    /// What a node reports about its machine.
+    /// The description of a node's machine, as reported by the node.
     pub struct NodeDescription {} omitempty {
         hostname: String,
         platform: Platform,
@@ -66,7 +66,7 @@ objects! {
         tls_info: Option<TlsInfo>,
     }
 
-    /// What a node reports about its daemon.
+    /// The description of a node's daemon, as reported by the node.
     pub struct EngineDescription { engine_version: String, plugins: Vec<Plugin> } omitempty {
         labels: Labels,
     }
@@ -74,13 +74,13 @@ objects! {
     /// A driver that a node has.
     pub struct Plugin { #[serde(rename = "Type")] kind: String, name: String }
 
-    /// What the managers observe of a node.
+    /// The status of a node, as observed by the managers.
     pub struct NodeStatus { state: NodeState, addr: String } omitempty { message: String }
 
-    /// A manager's place in Raft.
+    /// A manager's status in Raft.
     pub struct ManagerStatus { reachability: Reachability, addr: String } omitempty { leader: bool }
 
-    /// The roots that a node or the cluster trusts, and the one that signs its certificates.
+    /// The root certificates that a node or the cluster trusts, and the issuer of its certificates.
     pub struct TlsInfo {} omitempty {
         /// Certificates in PEM.
         trust_root: String,

@@ -14,7 +14,7 @@ objects_named! {
         stream: String,
         status: String,
         progress_detail: Option<ProgressDetail>,
-        /// A bar, drawn for clients without a terminal.
+        /// A progress bar rendered as text, for clients without a terminal.
         progress: String,
         /// The layer or tag that `status` is about, or the kind of `aux`.
         id: String,
@@ -33,7 +33,7 @@ objects_named! {
 objects_named! {
     "snake_case";
 
-    /// The bytes of a transfer so far, and in all.
+    /// The bytes transferred so far, and the total size of the transfer.
     pub struct ProgressDetail {} omitempty { current: Option<i64>, total: Option<i64> }
 
     /// Why an operation failed.
@@ -45,29 +45,29 @@ objects_named! {
 }
 
 impl Message {
-    /// A line that a client prints as it is.
+    /// Creates a message that the client prints verbatim.
     pub fn stream(stream: impl Into<String>) -> Self {
         Self { stream: stream.into(), ..Self::default() }
     }
 
-    /// A line about the operation as a whole.
+    /// Creates a status message about the operation as a whole.
     pub fn status(status: impl Into<String>) -> Self {
         Self { status: status.into(), ..Self::default() }
     }
 
-    /// A result for programs.
+    /// A machine-readable result.
     pub fn aux(aux: Aux) -> Self {
         Self { aux: Some(aux), ..Self::default() }
     }
 
-    /// The last line of an operation that failed after the headers of its answer were sent.
+    /// Creates the final message of an operation that failed after the response headers were sent.
     pub fn error(message: String, code: i32) -> Self {
         let error_detail = Some(ErrorDetail { code, message: message.clone() });
         Self { error_detail, error: message, ..Self::default() }
     }
 }
 
-/// A result for programs.
+/// A machine-readable result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
 pub enum Aux {
@@ -106,13 +106,13 @@ pub enum StepEvent {
         of: usize,
         instruction: String,
     },
-    /// The other fields of the message are the progress of a pull.
+    /// The step is pulling an image. The other fields of the message describe the pull's progress.
     Pull,
     Cached,
     Running,
     Output(String),
     Warning(String),
     Finished,
-    /// The build has not begun, for this reason.
+    /// The build has not started yet. The string gives the reason.
     Waiting(String),
 }

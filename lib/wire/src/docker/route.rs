@@ -38,12 +38,12 @@ pub const OPTIONS: [&str; 25] = [
     "error-status",
 ];
 
-/// The cookie of `sticky` without a value.
+/// The cookie name that is used if the option `sticky` has no value.
 const STICKY_COOKIE_DEFAULT: &str = "shoal_task";
 
 words! {
-    /// How the proxy speaks to the tasks. With `http` and `https`, only gRPC uses HTTP/2. `h2` is
-    /// HTTP/2 with TLS.
+    /// The protocol between the proxy and the tasks. With `http` and `https`, only gRPC uses
+    /// HTTP/2. `h2` is HTTP/2 with TLS.
     #[derive(schemars::JsonSchema)]
     pub enum RouteProtocol { Http = "http", H2c = "h2c", Https = "https", H2 = "h2" }
     /// Whether a route is served over HTTPS, or only over HTTP.
@@ -58,11 +58,11 @@ objects! {
         /// A host name. It may begin with `*.`, which stands for one label.
         host: String,
     } omitempty {
-        /// A prefix of whole segments; empty: all paths.
+        /// A path prefix that consists of whole segments. If empty, all paths match.
         path: String,
         /// Zero for a route that redirects.
         port: u16,
-        /// The tasks see the path without the prefix.
+        /// Remove the path prefix before forwarding a request to a task.
         strip_prefix: bool,
         protocol: RouteProtocol,
         #[serde(rename = "TLS")]
@@ -72,27 +72,27 @@ objects! {
         allow: Vec<IpNet>,
         /// The name of a secret in the format of `htpasswd`.
         basic_auth: Option<String>,
-        /// A service that is asked about each request: `SERVICE:PORT[/PATH]`.
+        /// The service that authorizes each request (forward auth): `SERVICE:PORT[/PATH]`.
         forward_auth: Option<String>,
-        /// The headers of that service's answer that are passed on to the task.
+        /// The response headers of the forward auth service that are passed on to the task.
         auth_headers: Vec<String>,
-        /// Set in every response. An empty value removes the header.
+        /// Headers to set in every response. An empty value removes the header.
         headers: Labels,
-        /// The name of a cookie that keeps a client with one task.
+        /// The name of the cookie that pins a client to one task (sticky sessions).
         sticky_cookie: Option<String>,
-        /// A larger request body is refused.
+        /// The maximum size of a request body. Larger requests are rejected.
         max_body_bytes: Option<u64>,
         /// The host that every request is redirected to.
         redirect: Option<String>,
         /// The name of a config with an HTML page, of at most 64 KiB, that clients get while the
         /// service is scaled to zero.
         stopped_page: Option<String>,
-        /// Set in every request. An empty value removes the header. The read-only socket hides the
-        /// values.
+        /// Headers to set in every request. An empty value removes the header. The read-only socket
+        /// hides the values.
         request_headers: Labels,
         #[serde(rename = "CORS")]
         cors: Option<RouteCors>,
-        /// Responses of text are compressed for the clients that ask for it.
+        /// Compress text responses for clients that accept compression.
         compress: bool,
         rate_limit: Option<RouteRateLimit>,
         /// The name of a config in HTML, of at most 64 KiB, that replaces the body of responses
@@ -100,17 +100,17 @@ objects! {
         error_page: Option<String>,
         /// Each is a status such as `404`, or a range such as `500-599`. Empty: `502-504`.
         error_statuses: Vec<String>,
-        /// The paths of requests are kept nowhere, since they may hold tokens.
+        /// Never record the paths of requests, since they may contain tokens.
         hide_paths: bool,
     }
 
-    /// Which pages of other origins a browser lets read the responses of a route.
+    /// The CORS policy of a route: which other origins a browser allows to read its responses.
     #[derive(schemars::JsonSchema)]
     pub struct RouteCors {
         /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
         origins: Vec<String>,
     } omitempty {
-        /// Empty: all.
+        /// The allowed HTTP methods. If empty, all are allowed.
         methods: Vec<String>,
         /// The headers that a page may send; empty: all.
         headers: Vec<String>,
@@ -125,16 +125,16 @@ objects! {
     /// How many requests one client may send to a route, on each ingress node.
     #[derive(schemars::JsonSchema)]
     pub struct RouteRateLimit {
-        /// In each period, in the long run.
+        /// The sustained number of requests allowed per period.
         requests: u32,
         period_ms: u64,
     } omitempty {
-        /// How many may come at once; absent: as many as in a period.
+        /// The number of requests allowed in a burst. The default is the number allowed per period.
         burst: Option<u32>,
     }
 }
 
-/// Why a text is not a route.
+/// An error from parsing the text form of a route.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     #[error("`{option}`: expected {expected}")]
@@ -150,19 +150,20 @@ pub enum RouteError {
 }
 
 impl Route {
-    /// `HOST[/PATH]`, which identifies the route, in the form that the managers store.
+    /// Returns `HOST[/PATH]`, which identifies the route, in the form that the managers store.
     pub fn key(&self) -> String {
         let host = self.host.trim_end_matches('.').to_ascii_lowercase();
         host + self.path.trim_end_matches('/')
     }
 
-    /// Sets one of [`OPTIONS`]. Those that may be repeated add to what there is.
+    /// Sets one of [`OPTIONS`]. A repeatable option is added to the existing values.
     ///
     /// # Errors
     /// The option is unknown, or its value is missing or wrong.
     pub fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), RouteError> {
         let wrong = |expected| RouteError::Value { option: option.to_owned(), expected };
-        // An empty value may be a variable that is not set, and must not switch a protection off.
+        // Reject empty values: they may come from an unset variable, which must not silently
+        // disable a protection.
         let text =
             |expected| value.filter(|value| !value.is_empty()).ok_or_else(|| wrong(expected));
         match option {
@@ -279,7 +280,7 @@ impl RouteCors {
     }
 }
 
-/// Reads `REQUESTS/PERIOD`. A unit alone stands for one of it.
+/// Parses `REQUESTS/PERIOD`. A period without a number means one unit, so `10/s` is `10/1s`.
 fn parse_rate(text: &str) -> Option<RouteRateLimit> {
     let (requests, period) = text.split_once('/')?;
     let requests = requests.parse::<u32>().ok().filter(|requests| *requests > 0)?;
@@ -298,7 +299,7 @@ fn show_rate(limit: &RouteRateLimit) -> String {
     }
 }
 
-/// An option without a value is on.
+/// Parses a boolean option. An option without a value is true.
 fn switch(option: &str, value: Option<&str>) -> Result<bool, RouteError> {
     read(option, value.or(Some("true")), &Form::plain("true or false"))
 }
@@ -309,7 +310,7 @@ fn header(option: &str, value: Option<&str>) -> Result<(String, String), RouteEr
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
-/// At least one word. Several have commas or spaces between them.
+/// Parses a list of one or more words, separated by commas or spaces.
 fn items(
     option: &str,
     value: Option<&str>,
@@ -381,7 +382,7 @@ impl fmt::Display for Route {
     }
 }
 
-/// Reads routes with semicolons or line ends between them.
+/// Parses a list of routes, separated by semicolons or line breaks.
 ///
 /// # Errors
 /// The first route that is wrong, and why.
@@ -411,7 +412,8 @@ fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, RouteEr
     if is_quoted { Err(RouteError::OpenQuote) } else { Ok(parts) }
 }
 
-/// As in CSV, a whole field may stand in double quotes, and two of them inside it mean one.
+/// Removes CSV-style quoting: a whole field may be enclosed in double quotes, inside which `""`
+/// stands for `"`.
 fn unquoted(field: &str) -> String {
     let inner = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.map_or_else(|| field.to_owned(), |inner| inner.replace("\"\"", "\""))

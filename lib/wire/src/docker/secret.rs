@@ -8,11 +8,11 @@ use crate::define::objects;
 objects! {
     /// A secret or a config as the user declares it.
     pub struct SecretSpec { name: String, labels: Labels } omitempty {
-        /// Answers have it only for a config.
+        /// The content. Responses include it only for configs.
         data: Option<Base64>,
         /// The driver `golang` fills in placeholders.
         templating: Option<Driver>,
-        /// A plugin that holds the data. It is not supported.
+        /// An external plugin that stores the data. Shoal does not support this.
         driver: Option<Driver>,
         shoal: SecretSettings,
     }
@@ -28,9 +28,9 @@ objects! {
         shoal: SecretDetails,
     }
 
-    /// What Shoal tells about a secret or a config beyond Docker's fields.
+    /// Additional information about a secret or a config that Docker's fields don't cover.
     pub struct SecretDetails {
-        /// The number of its newest data. It counts from 1.
+        /// The revision number of the newest data, starting at 1.
         revision: u64,
     }
 }

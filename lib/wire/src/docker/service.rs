@@ -8,7 +8,7 @@ use crate::define::{objects, optional_word, words};
 use std::collections::BTreeMap;
 
 words! {
-    /// Where a run of a scheduled job stands.
+    /// The state of one run of a scheduled job.
     #[derive(schemars::JsonSchema)]
     pub enum RunState {
         Waiting = "waiting",
@@ -28,10 +28,10 @@ words! {
     pub enum EndpointMode { Vip = "vip" | "", DnsRoundRobin = "dnsrr" }
     /// Whether a port answers on every node, or only on the nodes of the tasks.
     pub enum PublishMode { Ingress = "ingress" | "", Host = "host" }
-    /// A service can't publish SCTP.
+    /// The transport protocol of a port. A service can't publish SCTP ports.
     pub enum Protocol { Tcp = "tcp" | "", Udp = "udp", Sctp = "sctp" }
 
-    /// How far an update or a rollback has come.
+    /// The state of an update or a rollback.
     pub enum UpdateState {
         Updating = "updating" | "",
         Paused = "paused",
@@ -53,13 +53,14 @@ objects! {
         update_config: Option<UpdateConfig>,
         /// If this is absent, rollbacks follow `UpdateConfig`.
         rollback_config: Option<UpdateConfig>,
-        /// The place of `TaskTemplate.Networks` before version 1.25.
+        /// The legacy location of `TaskTemplate.Networks`, used before API 1.25.
         networks: Vec<NetworkAttachmentConfig>,
         endpoint_spec: Option<EndpointSpec>,
         shoal: ServiceSettings,
     }
 
-    /// At most one of the four modes may be set. With none, the service has one replica.
+    /// The mode of a service. At most one of the four fields may be set. If none is set, the
+    /// service has one replica.
     pub struct ServiceMode {} omitempty {
         replicated: Option<Replicated>,
         global: Option<Global>,
@@ -69,7 +70,8 @@ objects! {
 
     /// A fixed number of tasks that keep running.
     pub struct Replicated {} omitempty {
-        /// Without it, a new service gets one replica and an existing one keeps its number.
+        /// If absent, a new service gets one replica and an existing service keeps its replica
+        /// count.
         replicas: Option<u64>,
     }
 
@@ -86,9 +88,9 @@ objects! {
 
     /// How an update or a rollback proceeds.
     pub struct UpdateConfig {
-        /// Tasks at a time; zero: all.
+        /// The number of tasks to update at a time. Zero means all at once.
         parallelism: u64,
-        /// 0 to 1.
+        /// The fraction of tasks that may fail, from 0 to 1.
         max_failure_ratio: f64,
     } omitempty {
         /// The default is `pause`, or `rollback` for the update of a service with a route and no
@@ -103,16 +105,18 @@ objects! {
         monitor: Nanos,
     }
 
-    /// How a service is updated: what its spec says, and the defaults for the rest.
+    /// The effective update settings of a service: the values from its spec, with defaults for the
+    /// rest.
     #[derive(schemars::JsonSchema)]
     pub struct UpdateRules {
         order: UpdateOrder,
         failure_action: FailureAction,
-        /// A task is ready only once the ports of the routes take connections.
+        /// A task counts as ready only once the target ports of the routes accept connections.
         awaits_ports: bool,
-        /// How long a task that is to stop may finish its requests while another task serves.
+        /// The connection draining timeout: how long a stopping task may finish its requests while
+        /// another task is serving.
         drain_timeout_ms: u64,
-        /// The same while no other task serves.
+        /// The connection draining timeout that applies while no other task is serving.
         drain_timeout_alone_ms: u64,
     }
 
@@ -126,7 +130,7 @@ objects! {
         publish_mode: PublishMode,
     } omitempty {
         name: String,
-        /// Zero: a free one.
+        /// If zero, a free port is assigned.
         published_port: u16,
         shoal: PortSettings,
     }
@@ -171,20 +175,20 @@ objects! {
     /// Which run of a job is the current one, and when it began.
     pub struct JobStatus { job_iteration: Version, last_execution: Time }
 
-    /// What Shoal tells about a service beyond Docker's fields.
+    /// Additional information about a service that Docker's fields don't cover.
     pub struct ServiceDetails {} omitempty {
-        /// The revision that it uses of each secret and config, by id.
+        /// The revision of each secret and config that the service uses, by id.
         revisions: BTreeMap<String, u64>,
-        /// The autoscaler's last word.
+        /// The latest note from the autoscaler.
         scaling: Option<AutomationNote>,
-        /// The last word about the tag that the service follows.
+        /// The latest note about automatic image updates.
         following: Option<AutomationNote>,
-        /// The digests that following a tag leaves out, because they were rolled back.
+        /// The digests that automatic image updates skip, because they were rolled back.
         rolled_back_digests: Vec<String>,
         /// Only with `status=true`.
         crash_looping_tasks: u64,
         rebalance: RebalanceStatus,
-        /// Only for a service with a route, or one of a stack without data.
+        /// Set only if the service has a route, or is in a stack and has no data.
         update_rules: Option<UpdateRules>,
         /// The newest run of a scheduled job that has begun.
         last_run: Option<LastRun>,
@@ -199,20 +203,20 @@ objects! {
         ended_at: Option<Time>,
     }
 
-    /// How far the leader is in moving a service's tasks.
+    /// The progress of rebalancing a service's tasks.
     pub struct RebalanceStatus {} omitempty {
-        /// A user has asked to level the service, and that has not ended.
+        /// A user has requested a rebalance of the service, and it has not finished.
         requested: bool,
         /// A task is being moved.
         moving: bool,
         /// The tasks that were moved since the last request.
         moved_tasks: u64,
-        /// Why the last move was given up.
+        /// Why the last move of a task was abandoned.
         failure: String,
     }
 
-    /// A change that the leader has made automatically and its reason, or the reason why it can't
-    /// make any.
+    /// A note from the leader: either a change that it made automatically, with the reason, or why
+    /// it can't make one.
     pub struct AutomationNote { at: Time, text: String, is_problem: bool }
 
     /// The answer to the creation of a service. `Warnings` is null if there are none.
@@ -243,21 +247,22 @@ impl ServiceMode {
 }
 
 impl UpdateConfig {
-    /// The settings that clients start from: the default would update all tasks at once.
+    /// Returns the settings that clients start from, with a parallelism of 1. `Default` has 0,
+    /// which would update all tasks at once.
     pub fn one_at_a_time() -> Self {
         Self { parallelism: 1, ..Self::default() }
     }
 }
 
 impl PortConfig {
-    /// `80:8080/tcp`, which identifies the port in labels and messages.
+    /// Returns a key such as `80:8080/tcp`, which identifies the port in labels and messages.
     pub fn key(&self) -> String {
         format!("{}:{}/{}", self.published_port, self.target_port, self.protocol)
     }
 }
 
 impl UpdateState {
-    /// Whether it restores the spec from before an update, or has done so.
+    /// Whether this is a state of a rollback, which restores the spec from before an update.
     pub const fn is_rollback(self) -> bool {
         matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
     }

@@ -1,7 +1,8 @@
-//! Shoal's own settings, which Docker's specs have no fields for. They stand under the key `Shoal`
-//! of their object.
+//! Shoal-specific settings, for which Docker's specs have no fields. They are stored under the key
+//! `Shoal` of their object.
 //!
-//! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
+//! Each setting also has a label, through which Docker's client can read and write it: see
+//! [`super::labels`].
 
 use super::affinity::{AFFINITIES, Affinity};
 use super::autoscale::Autoscale;
@@ -16,48 +17,50 @@ use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
 use std::collections::BTreeMap;
 
-/// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With
-/// it, the answer has the settings in their fields instead of in labels.
+/// A query parameter of the endpoints that list and inspect services, secrets, configs and the
+/// cluster. If it is set, the response has the settings in their fields instead of in labels.
 pub const AS_FIELDS: &str = "shoalFields";
 
-/// A parameter of the route that updates a service: the percentage of requests on which the new
-/// spec is tried.
+/// A query parameter of the endpoint that updates a service: the percentage of requests to send to
+/// the new spec as a canary.
 pub const CANARY: &str = "shoalCanary";
 
-/// A parameter of the routes that create and update a service. With it, a second writer of data is
-/// refused also where Docker's clients only get a warning, and a rollback undoes no scaling. The
-/// routes that remove a secret or config take it too, and then refuse one that a rollback needs.
+/// A query parameter that enables stricter checks. When creating or updating a service, a second
+/// writer of data is rejected even where Docker's clients only get a warning, and a rollback does
+/// not undo scaling. When removing a secret or config, the request is rejected if a rollback needs
+/// that object.
 pub const STRICT: &str = "shoalStrict";
 
 words! {
     /// What a node does with a service's tasks while it has no contact to the managers.
     pub enum OnPartition { Keep = "keep", Stop = "stop" }
-    /// Whether the leader levels a service's tasks without being asked.
+    /// Whether the leader rebalances a service's tasks automatically.
     pub enum Rebalance { Off = "off", Auto = "auto" }
-    /// Whether containers live as Swarm's tasks do, or as Compose's containers do.
+    /// Whether containers follow the lifecycle of Swarm's tasks, or that of Compose's containers.
     pub enum Lifecycle { Swarm = "swarm", Compose = "compose" }
-    /// With which other tasks of its stack a service's tasks share a node: with none, with those
-    /// that mount the same data, or also with all that have `stack`.
+    /// Which tasks of the same stack a service's tasks are co-located with: none (`off`), those
+    /// that mount the same data (`data`), or also those of all services that set `stack`.
     pub enum Together { Off = "off", Data = "data", Stack = "stack" }
-    /// Whether failing requests take a release back.
+    /// Whether release analysis is enabled, which rolls a release back if its requests fail.
     pub enum Judge { On = "on", Off = "off" }
     /// What happens when a run of a job is due before the last one has ended.
     pub enum Overlap { Skip = "skip", Queue = "queue", Replace = "replace" }
-    /// Whether tasks reach the cloud's metadata service without asking for it.
+    /// Whether tasks can reach the cloud's metadata service by default, without opting in.
     #[derive(schemars::JsonSchema)]
     pub enum CloudMetadata { Closed = "closed", Open = "open" }
 }
 
 objects! {
-    /// Shoal's own settings of a service. An absent one has its default.
+    /// The Shoal-specific settings of a service. An absent setting has its default value.
     pub struct ServiceSettings {} omitempty {
         on_partition: Option<OnPartition>,
-        /// How long a node may be silent before the service's tasks are replaced. It can only
-        /// extend the cluster's.
+        /// The node timeout: how long a node may be unreachable before the service's tasks are
+        /// replaced. It can only extend the cluster's node timeout.
         down_limit_ms: Option<u64>,
-        /// The services that each task runs near.
+        /// Affinity: the services that each task must be placed with.
         near: Vec<Affinity>,
-        /// The services that the tasks never share a place with. This binds those services too.
+        /// Anti-affinity: the services that the tasks are never placed with. The rule also applies
+        /// to those services.
         apart: Vec<Affinity>,
         together: Option<Together>,
         /// The name of the service's replica group, or `off`. Without it, a group is detected.
@@ -75,8 +78,8 @@ objects! {
         /// A canary is promoted after this time, if it has had enough requests and fails no more
         /// than the stable version.
         promote_after_ms: Option<u64>,
-        /// How long a task that is to stop may finish the requests of its routes, before it gets
-        /// its stop signal.
+        /// The connection draining timeout: how long a stopping task may finish the requests of its
+        /// routes before it receives its stop signal.
         drain_timeout_ms: Option<u64>,
         /// Connections of one client go to one task until the client has been idle for this long.
         sticky_seconds: Option<u32>,
@@ -87,27 +90,29 @@ objects! {
         overlap: Option<Overlap>,
         /// Gives the tasks all capabilities and devices of their nodes.
         privileged: bool,
-        /// Lets the tasks reach the cloud's metadata service, even if the cluster closes it.
+        /// Lets the tasks reach the cloud's metadata service, even if the cluster blocks it.
         cloud_metadata: bool,
-        /// Environment variables that get their values from secrets: the name of each one's secret,
-        /// by the variable.
+        /// Environment variables whose values come from secrets, as a map from variable name to
+        /// secret name.
         secret_env: BTreeMap<String, String>,
         /// Each is `/HOST[:/CONTAINER][:rwm]` or `VENDOR/CLASS=NAME`.
         devices: Vec<String>,
-        /// The rules of binds, by the target of the mount.
+        /// The placement rules of bind mounts, by the mount's target path.
         binds: BTreeMap<String, BindRule>,
-        /// The ports that the containers declare, each as `PORT[-PORT][/udp]`. They open nothing.
+        /// The ports that the containers expose, each as `PORT[-PORT][/udp]`. This does not publish
+        /// them.
         expose: Vec<String>,
         /// The size of /dev/shm; zero: the node's default.
         shm_size_bytes: i64,
         /// A task's weight when containers compete for a node's CPUs; zero: 1024.
         cpu_shares: u16,
         autoscale: Autoscale,
-        /// The time between two looks at the tag of the image. A new digest starts an update.
+        /// The interval at which the image's tag is polled for automatic image updates. A new
+        /// digest starts an update.
         follow_image_seconds: Option<u32>,
-        /// Keeps a task out of rotation while it fails.
+        /// The readiness probe. While it fails, the task is kept out of rotation.
         readiness: Probe,
-        /// Restarts a task's container when it fails.
+        /// The liveness probe. When it fails, the task's container is restarted.
         liveness: Probe,
         /// The hosts and paths whose requests go to the tasks.
         routes: Vec<Route>,
@@ -115,13 +120,13 @@ objects! {
         volumes: BTreeMap<String, VolumePolicy>,
     }
 
-    /// A readiness or liveness probe. Zero means the default of its kind.
+    /// A readiness or liveness probe. A field that is zero has the default for that kind of probe.
     pub struct Probe {} omitempty {
         /// `http:PORT[/PATH]`, `tcp:PORT`, `grpc:PORT[/SERVICE]`, `cmd:COMMAND` or `none`.
         check: Option<String>,
         interval_ms: u64,
         timeout_ms: u64,
-        /// Failures in a row that count.
+        /// The number of consecutive failures after which the probe counts as failed.
         retries: u64,
         /// Liveness only: how long the first success may take.
         start_period_ms: u64,
@@ -135,12 +140,12 @@ objects! {
         allow: Vec<IpNet>,
     }
 
-    /// Shoal's own settings of the cluster. In an update, an absent one keeps its value.
+    /// The Shoal-specific settings of the cluster. In an update, an absent setting keeps its value.
     #[derive(schemars::JsonSchema)]
     pub struct ClusterSettings {} omitempty {
-        /// How long an answered heartbeat is good for.
+        /// The duration of the lease that a node gets with each acknowledged heartbeat.
         lease_ms: Option<u64>,
-        /// How long a node may be silent before it counts as down.
+        /// The node timeout: how long a node may be unreachable before it counts as down.
         down_limit_ms: Option<u64>,
         /// How long tasks with `OnPartition: stop` run on without contact to the managers.
         fence_timeout_ms: Option<u64>,
@@ -149,27 +154,29 @@ objects! {
         mesh_pool: Option<Ipv4Net>,
         /// The time after which a node changes its WireGuard key.
         key_rotation_seconds: Option<u32>,
-        /// The peers of the ingress nodes whose `X-Forwarded-*` headers are believed.
+        /// The proxies in front of the ingress nodes whose `X-Forwarded-*` headers are trusted.
         #[schemars(with = "Option<Vec<String>>")]
         trusted_proxies: Option<Vec<IpNet>>,
         /// Connections of trusted proxies begin with a header of the PROXY protocol.
         proxy_protocol: Option<bool>,
         /// The ingress nodes log each request.
         access_log: Option<bool>,
-        /// Traefik's labels on services make routes.
+        /// Create routes from the Traefik labels on services.
         traefik_labels: Option<bool>,
-        /// A new cluster has `closed`. No value means open, until the operator chooses.
+        /// Whether tasks can reach the cloud's metadata service. It is `closed` in a new cluster.
+        /// If unset, access is open until the operator chooses a value.
         cloud_metadata: Option<CloudMetadata>,
-        /// False while the routes from Traefik's labels wait for a review. True ends that for good.
-        /// A change of the settings for labels that opens a route is refused unless it comes with
-        /// true.
+        /// False while the routes from Traefik's labels await review. Setting it to true ends the
+        /// review permanently. A change of the Traefik settings that opens a route is rejected
+        /// unless the same request sets this to true.
         traefik_reviewed: Option<bool>,
-        /// A service needs no label `traefik.enable`.
+        /// Expose services even if they lack the label `traefik.enable`.
         traefik_exposed_by_default: Option<bool>,
         /// Each is `NAME=VALUE`. If there are any, only the services with one of these labels are
         /// public.
         traefik_public_labels: Option<Vec<String>>,
-        /// Unknown labels that protect nothing. Each is `NAME`, `NAME=VALUE` or `PREFIX*`.
+        /// Unknown Traefik labels that are safe to ignore, because they don't restrict access. Each
+        /// is `NAME`, `NAME=VALUE` or `PREFIX*`.
         traefik_harmless_labels: Option<Vec<String>>,
         /// Each is `NAME=http`, `NAME=https` or `NAME=private`.
         traefik_entry_points: Option<Vec<String>>,
@@ -251,8 +258,8 @@ impl Probe {
 }
 
 impl PortSettings {
-    /// Moves the settings of all ports of a service. Each comes with its key, such as
-    /// `80:8080/tcp`.
+    /// Moves the settings of all ports of a service between fields and labels. Each port is passed
+    /// with its key, such as `80:8080/tcp`.
     pub(crate) fn transfer<'a>(
         ports: impl Iterator<Item = (String, &'a mut Self)>,
         to: &mut Transfer<'_>,

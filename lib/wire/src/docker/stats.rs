@@ -42,7 +42,7 @@ objects_named! {
         percpu_usage: Vec<u64>,
     }
 
-    /// How often and how long the CPU quota held the container back.
+    /// How often and for how long the container was throttled by its CPU quota.
     pub struct ThrottlingData { periods: u64, throttled_periods: u64, throttled_time: u64 }
 
     /// The memory of the container, including the page cache.

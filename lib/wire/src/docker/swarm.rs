@@ -1,4 +1,4 @@
-//! The cluster: its settings, and the requests that found, join and unlock it.
+//! The cluster: its settings, and the requests that create, join and unlock it.
 
 use super::labels::{Direction, HasSettings, LabelError, Transfer};
 use super::node::{Availability, TlsInfo};
@@ -7,7 +7,8 @@ use super::value::{Driver, Labels, Nanos, Sensitive, Time, Version};
 use crate::define::{objects, optional_word};
 
 objects! {
-    /// In an update, a number that is absent or zero keeps its value.
+    /// The settings of the cluster. In an update, a numeric field that is absent or zero keeps its
+    /// current value.
     pub struct SwarmSpec {
         /// Always `default`.
         name: String,
@@ -25,7 +26,7 @@ objects! {
 
     /// How many ended tasks the cluster keeps.
     pub struct Orchestration {} omitempty {
-        /// Ended tasks that are kept of each slot; negative: all.
+        /// The number of ended tasks to keep per slot. A negative value keeps all.
         task_history_retention_limit: Option<i64>,
     }
 
@@ -49,12 +50,12 @@ objects! {
     /// The settings of the cluster's certificate authority.
     pub struct CaConfig {
         node_cert_expiry: Nanos,
-        /// A new number makes a new root.
+        /// Changing this number rotates the root CA.
         force_rotate: u64,
     } omitempty {
         #[serde(rename = "ExternalCAs")]
         external_cas: Vec<ExternalCa>,
-        /// A root to change to, in PEM. Answers never have it.
+        /// The root certificate to rotate to, in PEM. Responses never include it.
         #[serde(rename = "SigningCACert")]
         signing_ca_cert: String,
         #[serde(rename = "SigningCAKey")]
@@ -68,12 +69,12 @@ objects! {
         #[serde(rename = "URL")]
         url: String,
         options: Labels,
-        /// The root that it signs for, in PEM; empty: the cluster's.
+        /// The root certificate of this CA, in PEM. If empty, it is the cluster's root.
         #[serde(rename = "CACert")]
         ca_cert: String,
     }
 
-    /// The cluster, as `GET /swarm` answers.
+    /// The cluster, as returned by `GET /swarm`.
     pub struct Swarm {
         #[serde(rename = "ID")]
         id: String,
@@ -88,7 +89,7 @@ objects! {
         subnet_size: u8,
         data_path_port: u16,
     } omitempty {
-        /// `GET /info` leaves them out.
+        /// The join tokens. `GET /info` omits them.
         join_tokens: Option<JoinTokens>,
     }
 

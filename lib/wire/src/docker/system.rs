@@ -26,7 +26,7 @@ objects! {
         build_time: String,
     }
 
-    /// The name of the product that answers.
+    /// The name of the server product.
     pub struct Product { name: String }
 
     /// One part of the product.
@@ -148,7 +148,7 @@ objects! {
         id: String,
     }
 
-    /// The node's place in a cluster.
+    /// The node's cluster membership.
     pub struct SwarmInfo {
         #[serde(rename = "NodeID")]
         node_id: String,
@@ -159,13 +159,13 @@ objects! {
         error: String,
         remote_managers: Option<Vec<RemoteManager>>,
     } omitempty {
-        /// Only a manager knows this field and the following ones.
+        /// This field and the following ones are set only on a manager.
         nodes: Option<usize>,
         managers: Option<usize>,
         feature_level: Option<u32>,
         /// When the cluster's state was last backed up to its repository.
         last_backup: Option<String>,
-        /// When a backup of the cluster's state was last read back and found sound.
+        /// When a backup of the cluster's state last passed a restore test.
         last_rehearsal: Option<String>,
         cluster: Option<Swarm>,
     }
@@ -191,7 +191,7 @@ objects! {
 objects_named! {
     "snake_case";
 
-    /// A program that starts containers.
+    /// A container runtime.
     pub struct Runtime { path: String }
 }
 

@@ -42,7 +42,8 @@ objects! {
         desired_state: TaskState,
         shoal: TaskDetails,
     } omitempty {
-        /// Counts from 1, and in a job from 0. A task of a global service has none.
+        /// The slot number. It starts at 1, or at 0 in a job. A task of a global service has no
+        /// slot.
         slot: Option<u64>,
         #[serde(rename = "NodeID")]
         node_id: String,
@@ -51,7 +52,7 @@ objects! {
         networks_attachments: Vec<NetworkAttachment>,
     }
 
-    /// What was last observed of a task.
+    /// The last observed status of a task.
     pub struct TaskStatus {
         timestamp: Time,
         state: TaskState,
@@ -71,21 +72,22 @@ objects! {
     /// The ports that are published on the task's own node.
     pub struct PortStatus {} omitempty { ports: Vec<PortConfig> }
 
-    /// What Shoal tells about a task beyond Docker's fields.
+    /// Additional information about a task that Docker's fields don't cover.
     pub struct TaskDetails {
-        /// Whether it gets connections.
+        /// Whether the task is ready, and so receives connections.
         ready: bool,
         /// How often its node has replaced its container.
         restarts: u64,
-        /// The last ends of its containers, the newest last.
+        /// The most recent exits of the task's containers, the newest last.
         exits: Vec<Exit>,
     } omitempty {
-        /// Set in a row that stands for an ended container: the id of that container's task.
+        /// Set only in a list entry that represents an exited container: the id of that container's
+        /// task.
         #[serde(rename = "TaskID")]
         task_id: String,
     }
 
-    /// The end of one of a task's containers.
+    /// The exit of one of a task's containers.
     pub struct Exit {
         #[serde(rename = "ContainerID")]
         container_id: String,
@@ -97,7 +99,7 @@ objects! {
     /// A task's addresses in one network.
     pub struct NetworkAttachment { network: SwarmNetwork, addresses: Vec<String> }
 
-    /// A network as a task shows it. One that was removed has only its id.
+    /// A network, as embedded in a task. If the network was removed, only its id is set.
     pub struct SwarmNetwork { #[serde(rename = "ID")] id: String } omitempty {
         version: Option<Version>,
         created_at: Time,

@@ -19,13 +19,13 @@ objects! {
     /// The template of each task of a service.
     pub struct TaskSpec {
         container_spec: ContainerSpec,
-        /// A new number replaces every task.
+        /// Changing this number forces every task to be replaced.
         force_update: u64,
     } omitempty {
         resources: Option<ResourceRequirements>,
         restart_policy: Option<RestartPolicy>,
         placement: Option<Placement>,
-        /// Published ports lead to the first one.
+        /// The networks to attach to. Traffic to published ports arrives through the first network.
         networks: Vec<NetworkAttachmentConfig>,
         log_driver: Option<LogDriver>,
         /// `container`, or empty.
@@ -60,8 +60,8 @@ objects! {
         stop_signal: String,
         stop_grace_period: Option<Nanos>,
         healthcheck: Option<HealthConfig>,
-        /// The same as `Healthcheck`, under the name in Docker's published schema. If both are
-        /// given, that one counts.
+        /// An alias of `Healthcheck`, spelled as in Docker's published schema. If both are given,
+        /// `Healthcheck` takes precedence.
         #[serde(rename = "HealthCheck")]
         healthcheck_alias: Option<HealthConfig>,
         /// Lines of /etc/hosts: `IP NAME…`.
@@ -79,7 +79,7 @@ objects! {
         oom_score_adj: i64,
     }
 
-    /// What goes into a container's `resolv.conf`.
+    /// The settings for a container's `resolv.conf`.
     pub struct DnsConfig {} omitempty {
         nameservers: Vec<String>,
         search: Vec<String>,
@@ -125,7 +125,7 @@ objects! {
         runtime: Option<Unsupported>,
     }
 
-    /// A `FileReference` under the names that it has in `Configs`.
+    /// A `FileReference` with the field names that are used in `Configs`.
     pub struct ConfigReference {
         #[serde(rename = "ConfigID")]
         id: String,
@@ -136,7 +136,7 @@ objects! {
 
     /// The name, owner and mode of a secret or a config in the container.
     pub struct FileTarget {
-        /// The path. That of a secret may be relative to /run/secrets.
+        /// The file's path. For a secret, it may be relative to /run/secrets.
         name: String,
         /// A number; empty: 0.
         #[serde(rename = "UID")]
@@ -147,11 +147,11 @@ objects! {
         mode: u32,
     }
 
-    /// What a task may use at most, and what the scheduler reserves for it.
+    /// The resource limits and reservations of a task.
     pub struct ResourceRequirements { limits: Limits, reservations: Reservations } omitempty {
         /// Swap on top of the memory limit; -1: unlimited.
         swap_bytes: Option<i64>,
-        /// 0 to 100; -1: the node's.
+        /// From 0 to 100, or -1 to use the node's setting.
         memory_swappiness: Option<i64>,
     }
 
@@ -163,7 +163,7 @@ objects! {
         pids: i64,
     }
 
-    /// What a task reserves, or what a node has.
+    /// The resources that a task reserves, or that a node provides.
     pub struct Reservations {} omitempty {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
@@ -186,7 +186,7 @@ objects! {
     /// When, and how often, an ended task is restarted.
     pub struct RestartPolicy { condition: RestartCondition } omitempty {
         delay: Option<Nanos>,
-        /// Within the window; zero: no limit.
+        /// The maximum number of restarts within the window. Zero means no limit.
         max_attempts: Option<u64>,
         window: Option<Nanos>,
     }
@@ -200,7 +200,7 @@ objects! {
         platforms: Vec<Platform>,
     }
 
-    /// One level of spreading. Earlier ones count more.
+    /// One level of spreading tasks over nodes. Earlier preferences take precedence.
     pub struct PlacementPreference { spread: Spread }
 
     /// Spreads tasks evenly over the values of a label.
@@ -224,8 +224,8 @@ objects! {
 }
 
 impl FileTarget {
-    /// A file that belongs to root and that everybody may read, which is the default of Docker's
-    /// client.
+    /// Returns a target that is owned by root and readable by everybody, which is the default of
+    /// Docker's client.
     pub fn named(name: &str) -> Self {
         Self { name: name.to_owned(), uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 }
     }
@@ -253,8 +253,8 @@ impl PlacementPreference {
 }
 
 impl Privileges {
-    /// Applies a value of `--security-opt`, which holds the text of its profile. `None`: services
-    /// have no such option.
+    /// Applies one `--security-opt` value, in which a profile is given by its content. Returns
+    /// `None` if services don't support the option.
     pub fn apply_option(&mut self, option: &str) -> Option<()> {
         let seccomp = |mode, profile: &str| Some(Seccomp { mode, profile: Base64(profile.into()) });
         match option.split_once(['=', ':']).unwrap_or((option, "true")) {

@@ -7,8 +7,8 @@ use crate::define::objects;
 use serde::{Deserialize, Serialize};
 
 objects! {
-    /// The answer of `GET /system/df`. Since API 1.52 it has totals, and with `verbose` the lists
-    /// move into them.
+    /// The response of `GET /system/df`. Since API 1.52 it has totals for each kind of object, and
+    /// with `verbose` the lists of objects are nested in those totals.
     pub struct DiskUsage {} omitempty {
         layers_size: Option<i64>,
         images: Option<Vec<ImageSummary>>,
@@ -29,7 +29,7 @@ objects! {
         kind: String,
         description: String,
         in_use: bool,
-        /// Whether an image has its layer too.
+        /// Whether the entry's layer is shared with an image.
         shared: bool,
         size: i64,
         created_at: String,

@@ -15,7 +15,7 @@ pub type Nanos = u64;
 pub type Time = String;
 
 objects! {
-    /// The version of an object of the cluster. An update names the one that it has read.
+    /// The version of a cluster object. An update must pass the version that the client last read.
     #[derive(Copy, Eq)]
     pub struct Version { index: u64 }
 
@@ -30,15 +30,15 @@ objects! {
     /// The answer to the creation of a secret or a config.
     pub struct Created { #[serde(rename = "ID")] id: String }
 
-    /// The body of a failed answer.
+    /// The body of an error response.
     pub struct ErrorResponse { #[serde(rename = "message")] message: String }
 
-    /// The answer to a change. `Warnings` is null if there are none.
+    /// The response to an update. `Warnings` is null if there are none.
     pub struct Updated { warnings: Option<Vec<String>> }
 }
 
-/// A field of Docker's that Shoal does not support. It is read only to be refused or warned of by
-/// name.
+/// A Docker field that Shoal does not support. It is parsed only so that an error or a warning can
+/// name it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Unsupported(pub serde_json::Value);
@@ -72,7 +72,7 @@ impl fmt::Debug for Base64 {
 }
 
 impl Base64 {
-    /// The text that JSON has.
+    /// Returns the base64 encoding, as it appears in JSON.
     pub fn encoded(&self) -> String {
         BASE64_STANDARD.encode(&self.0)
     }

@@ -6,7 +6,7 @@ use crate::define::objects;
 objects! {
     /// The body of `POST /volumes/create`.
     pub struct VolumeCreate {} omitempty {
-        /// Empty: the daemon makes up a name.
+        /// If empty, the daemon generates a name.
         name: String,
         driver: String,
         driver_opts: Labels,

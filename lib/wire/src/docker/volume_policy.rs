@@ -1,5 +1,5 @@
-//! The backups and copies of a volume: Shoal's own settings, which flags, labels and stacks write
-//! with the same keys.
+//! Shoal-specific settings for the backups and standby copies of a volume. Flags, labels and stack
+//! files all use the same keys for them.
 
 use super::labels::{
     Direction, Form, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, TEXT, Transfer,
@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `shoal.volume.data.backup.to`, and `shoal.volume.NAME.SWITCH`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const SWITCHES: &[&str] = &["apart", "one-writer"];
-/// The settings of backups, as an error lists them.
+/// The keys of the backup settings, formatted for an error message.
 pub const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
                            keep-monthly, keep-yearly, keep-all-for, check-every, min-size, max-pause, \
                            before, after, verify or verify-every";
-/// The settings of standby copies, as an error lists them.
+/// The keys of the standby copy settings, formatted for an error message.
 pub const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
-/// The settings of snapshots, as an error lists them.
+/// The keys of the snapshot settings, formatted for an error message.
 pub const SNAPSHOT_KEYS: &str = "enabled or size";
 
 const NUMBER: Form<u32> = Form::plain("a number");
@@ -36,7 +36,7 @@ const RATE: Form<u64> = Form::parsed("bytes per second, such as 50m", shoal_unit
 const SWITCH: Form<bool> = Form::plain("true or false");
 
 words! {
-    /// A part of a volume's settings that stays until it is turned off.
+    /// A volume setting that stays in effect until it is explicitly turned off.
     #[derive(schemars::JsonSchema)]
     pub enum Protection {
         Backups = "backups",
@@ -56,13 +56,14 @@ objects! {
         backup: Option<BackupPolicy>,
         copies: Option<CopyPolicy>,
     } omitempty {
-        /// Its data need not be of the same instant as that of the other volumes of its tasks.
+        /// The volume is independent: its data need not be crash-consistent with the other volumes
+        /// of its tasks.
         apart: bool,
-        /// No second task or container may write it while one does.
+        /// Only one task or container may write to the volume at a time.
         one_writer: bool,
-        /// In the spec of a service: what the volume is to lose. It keeps whatever else the spec
-        /// leaves out. `one-writer` says that the data is for sharing, and is the only value that a
-        /// volume's own policy can have.
+        /// In a service's spec: the settings to turn off on the volume. Settings that the spec
+        /// merely omits are kept. `one-writer` means that the data is meant to be shared, and is
+        /// the only value allowed in a volume's own policy.
         off: BTreeSet<Protection>,
         snapshots: Option<SnapshotPolicy>,
     }
@@ -73,8 +74,8 @@ objects! {
     } omitempty {
         /// The default is true.
         enabled: Option<bool>,
-        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero:
-        /// there is no image.
+        /// The amount of data that the btrfs image must be able to hold, on nodes whose data root
+        /// is not btrfs. Zero means that no image is used.
         size_bytes: u64,
     }
 
@@ -101,17 +102,17 @@ objects! {
         /// The time between two checks of the repository; zero: only on request. The default is a
         /// week.
         check_every_ms: Option<u64>,
-        /// A smaller backup is too small. Without it, that is one which is empty, or below a
-        /// quarter of the last good one.
+        /// The minimum size of a good backup. If unset, a backup counts as too small if it is
+        /// empty, or below a quarter of the size of the last good backup.
         min_size_bytes: Option<u64>,
         /// The longest time for which containers are frozen; zero: never. The default is 10 s.
         max_pause_ms: Option<u64>,
-        /// A shell command that runs in the task first.
+        /// A shell command that runs in the task before the backup.
         before: Option<String>,
         /// A shell command that runs in the task once the files have been read.
         after: Option<String>,
-        /// A shell command that proves a restored backup to be good, in the service's image and
-        /// without a network.
+        /// A shell command that verifies a restored backup. It runs in the service's image, without
+        /// a network.
         verify: Option<String>,
         /// The interval between restore tests; zero: only on request. The default is a day.
         verify_every_ms: Option<u64>,
@@ -120,15 +121,15 @@ objects! {
     /// The standby copies of a volume.
     #[derive(schemars::JsonSchema)]
     pub struct CopyPolicy {
-        /// Copies beside the data in use.
+        /// The number of standby copies, not counting the primary node's data.
         count: u8,
     } omitempty {
         /// The time between two snapshots. The default is a minute.
         every_ms: Option<u64>,
-        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero:
-        /// there is no image.
+        /// The amount of data that the btrfs image must be able to hold, on nodes whose data root
+        /// is not btrfs. Zero means that no image is used.
         size_bytes: u64,
-        /// The most that is sent to all copies together; zero: no limit.
+        /// The bandwidth limit for all copies together. Zero means no limit.
         bytes_per_second: u64,
         /// The leader fails over automatically to a copy that is at most this old; zero: never.
         failover_within_ms: u64,
@@ -137,7 +138,7 @@ objects! {
 
 type Moved = Result<(), LabelError>;
 
-/// Why a key of some [`Settings`] was not set.
+/// An error from setting one key of a [`Settings`] value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     #[error("{}", .0.reason)]
@@ -155,7 +156,7 @@ pub trait Settings: Default {
     fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError>;
 }
 
-/// The keys are those of the labels behind the volume's name, such as `backup.to`.
+/// The keys are the parts of the labels that follow the volume's name, such as `backup.to`.
 impl Settings for VolumePolicy {
     fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         let keys = if key.starts_with("backup.") { BACKUP_KEYS } else { COPY_KEYS };
@@ -194,8 +195,8 @@ pub(super) fn set_one(
 }
 
 impl Protection {
-    /// The key that turns it on and off. With one key for both, a new value of a label replaces the
-    /// old one.
+    /// Returns the key that both enables and disables this setting. Using one key for both means
+    /// that a label's new value replaces the old one.
     const fn key(self) -> &'static str {
         match self {
             Self::Backups => "backup.to",
@@ -208,7 +209,8 @@ impl Protection {
         }
     }
 
-    /// An empty text turns nothing off: it is what a variable gives that somebody forgot to set.
+    /// Whether the value `text` turns this setting off. An empty string never does, because it may
+    /// come from a variable that somebody forgot to set.
     fn is_ended_by(self, text: &str) -> bool {
         text == "off"
             || match self {
@@ -216,7 +218,7 @@ impl Protection {
                     text == "false" || (MILLISECONDS_OR_ZERO.parse)(text) == Some(0)
                 }
                 Self::Backups | Self::Schedule | Self::Apart | Self::OneWriter => text == "false",
-                // `false` is a command.
+                // The value is a shell command here, and `false` is a valid command.
                 Self::RestoreTests => false,
             }
     }
@@ -318,7 +320,7 @@ impl CopyPolicy {
 }
 
 impl SnapshotPolicy {
-    /// Whether it asks for snapshots, and does not turn them off.
+    /// Whether the policy requests snapshots and does not disable them.
     pub fn is_enabled(&self) -> bool {
         self.enabled.unwrap_or(true)
     }
@@ -329,7 +331,7 @@ impl SnapshotPolicy {
     }
 }
 
-/// Moves the settings of all volumes of a service.
+/// Moves the settings of all volumes of a service between fields and labels.
 pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transfer<'_>) -> Moved {
     if to.direction == Direction::ToSettings {
         for name in to.labels.keys().filter_map(|label| volume_of(label)) {
@@ -342,14 +344,15 @@ pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transf
     all.retain(|_, policy| !is_default(policy));
     let reason = format!(
         "expected NAME.backup.KEY with {BACKUP_KEYS}; NAME.copies.KEY with {COPY_KEYS}; \
-         NAME.snapshots.KEY with {SNAPSHOT_KEYS}; or NAME.{}. \
-         NAME.backup.to=off ends the backups, and NAME.copies.count=off the copies",
+         NAME.snapshots.KEY with {SNAPSHOT_KEYS}; or NAME.{}. Use NAME.backup.to=off to turn off \
+         backups, and NAME.copies.count=off to turn off standby copies",
         SWITCHES.join(", NAME.")
     );
     to.refuse_rest(LABEL_PREFIX, &reason)
 }
 
-/// The volume that a label is about. A name may have dots, so the label is read from its end.
+/// Returns the name of the volume that a label refers to. A name may contain dots, so the label is
+/// parsed from its end.
 fn volume_of(label: &str) -> Option<&str> {
     let (rest, key) = label.strip_prefix(LABEL_PREFIX)?.rsplit_once('.')?;
     if SWITCHES.contains(&key) { Some(rest) } else { Some(rest.rsplit_once('.')?.0) }

@@ -56,7 +56,8 @@ words! {
 objects! {
     /// A receiver to add.
     pub struct NewReceiver {
-        /// A user and a password in it are sent as basic authentication.
+        /// The receiver's URL. If it contains a user and a password, they are sent as basic
+        /// authentication.
         #[serde(rename = "URL")]
         url: String,
         /// The default is the name of its type.
@@ -66,7 +67,7 @@ objects! {
         /// The name of this cluster in messages. The default is Shoal in titles, and a prefix of
         /// its id in machine-readable fields.
         cluster: Option<String>,
-        /// Conditions below it are not sent. The default is `warning`.
+        /// The minimum severity of the conditions that are sent. The default is `warning`.
         severity: Option<Severity>,
         /// How long a change must last before it is sent. The default is 30.
         wait_seconds: Option<u64>,
@@ -104,7 +105,7 @@ objects! {
         queued: u64,
         /// When it last accepted a message. Heartbeats and tests don't count.
         delivered_at: Option<String>,
-        /// Since when its requests fail.
+        /// The time since which requests to the receiver have been failing.
         failing_since: Option<String>,
         /// Why the last request failed.
         problem: Option<String>,

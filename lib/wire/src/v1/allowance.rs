@@ -1,4 +1,4 @@
-//! Exceptions: what admins allow stacks beyond what every deployer may set. See
+//! Exceptions: permissions that admins grant to stacks, beyond what every deployer may set. See
 //! docs/reference/deployers.md.
 
 use super::endpoint::{Endpoint, Method};
@@ -55,13 +55,13 @@ objects! {
     pub struct AllowanceChange {
         /// The name of a stack, or a prefix followed by `*`.
         stacks: String,
-        /// Each replaces an entry of the same kind and name.
+        /// The entries to add. Each replaces an existing entry of the same kind and name.
         allow: Vec<Allowed>,
-        /// Only their kinds and names count.
+        /// The entries to remove. They are matched only by kind and name.
         disallow: Vec<Allowed>,
     }
 
-    /// What the admin should know about a change that was made.
+    /// The response to a change of exceptions, with notices for the admin.
     pub struct ChangedAllowance {
         warnings: Vec<String>,
     }

@@ -85,7 +85,8 @@ pub enum AuditLine {
     Synced,
 }
 
-// Managers store these words, and send each other their positions: append only.
+// Only append variants to these enums: managers store the words on disk, and send each other the
+// variants' indexes.
 words! {
     /// What sort of action a record is about. A `read` is recorded only if it is refused, and `log`
     /// is about the audit log itself.
@@ -128,15 +129,15 @@ words! {
 }
 
 objects! {
-    /// Something that somebody has done or tried. It never holds a body, a command, an error's text
-    /// or a token.
+    /// A record of an action that somebody performed or attempted. It never contains a request
+    /// body, a command, an error message or a token.
     pub struct AuditRecord {
         /// Unique in the cluster, and the same each time that the record is sent.
         #[serde(rename = "ID")]
         id: String,
-        /// By the clock of the manager.
+        /// The time of the action, by the manager's clock.
         time: String,
-        /// The name of the manager that took the request.
+        /// The name of the manager that received the request.
         manager: String,
         kind: AuditKind,
         /// In plain words, such as `update service`.
@@ -146,7 +147,7 @@ objects! {
     omitempty {
         /// The user or token; on a socket, the unix user. Absent for an unauthenticated client.
         user: Option<String>,
-        /// Who the user is at the provider of the login.
+        /// The user's subject at the login provider.
         subject: Option<String>,
         /// The id of the certificate, token or session.
         credential: Option<String>,
@@ -160,8 +161,8 @@ objects! {
         stack: Option<String>,
         /// Why the outcome is not `ok`: the code of the error, or a few fixed words.
         reason: Option<String>,
-        /// Set in a summary: the number of records that it stands for. It has only the fields in
-        /// which they agree.
+        /// Set only in a summary record: the number of records that it represents. A summary has
+        /// only the fields that are equal in all of them.
         count: Option<u64>,
         /// The id of the record with the outcome `begun` for the same action.
         #[serde(rename = "BegunID")]
@@ -171,7 +172,7 @@ objects! {
     /// The state of the audit log.
     pub struct AuditStatus {
         recording: bool,
-        /// Whether an admin has chosen that.
+        /// Whether an admin has explicitly set `Recording`.
         chosen: bool,
         receivers: Vec<AuditReceiver>,
         /// The managers, and the former managers that still have records.
@@ -182,7 +183,7 @@ objects! {
     /// A server that gets the audit records.
     pub struct AuditReceiver {
         name: String,
-        /// Its address; of a URL only the scheme, the host and the port.
+        /// The receiver's address. For a URL, only the scheme, the host and the port are shown.
         server: String,
     }
 
@@ -211,7 +212,7 @@ objects! {
         receiver: String,
         /// The receiver has all records up to this time.
         sent_until: Option<String>,
-        /// Whether newer records wait.
+        /// Whether newer records are waiting to be delivered.
         behind: bool,
         failing_since: Option<String>,
         /// Why the last attempt has failed.

@@ -1,5 +1,5 @@
-//! Builds in a cluster of several architectures. A client asks for a plan, builds each platform
-//! where the plan says, and has the results combined.
+//! Builds in a cluster with several architectures. A client requests a plan, builds each platform
+//! on the node that the plan names, and then has the results combined into one image.
 
 use super::endpoint::{Endpoint, Method};
 use super::image::BuildQuery;
@@ -37,7 +37,7 @@ objects! {
         platforms: Vec<String>,
         services: Vec<ImageUser>,
     } omitempty {
-        /// Another node of the same platform may build it, if this one is short of memory.
+        /// Another node of the same platform may build the image if this node is short of memory.
         may_move: bool,
         /// The repository of its image, such as `docker.io/library/web`. The plan uses the memory
         /// usage of earlier builds that had this value in their parameter `measuredas`.
@@ -65,10 +65,11 @@ objects! {
     /// One platform of a build.
     pub struct BuildPart {
         platform: String,
-        /// The node that builds it. Null: the daemon that was asked.
+        /// The node that builds this platform. If null, the daemon that received the request builds
+        /// it.
         node: Option<Builder>,
-        /// Why no node of the platform can build it. The daemon that was asked then needs an
-        /// emulator for each `RUN`.
+        /// Why no node of this platform can build the image. The daemon that received the request
+        /// then needs an emulator for each `RUN`.
         lack: Option<String>,
     }
 

@@ -1,4 +1,5 @@
-//! The certificates of routes, and how they are ordered. No answer holds a key.
+//! The certificates of routes, and how they are ordered from the CA. Responses never contain a
+//! private key.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::words;
@@ -18,7 +19,7 @@ pub const ROTATE: Endpoint<Rotated, RotateQuery> = Endpoint::new(
     Method::Post,
     "/certificates/rotate",
     "Replaces keys that a former manager may have kept. Site certificates are then reissued: see \
-     `Rotating` in their list.",
+     `Rotating` in the certificate list.",
 );
 
 pub const SETTINGS: Endpoint<AcmeSettings> =
@@ -30,8 +31,8 @@ pub const SET_SETTINGS: Endpoint<(), (), AcmeSettings> =
 pub const LOCAL_ROOT: Endpoint<LocalRoot> = Endpoint::new(
     Method::Get,
     "/local-root",
-    "Shows the root certificate of the CA for private names. It exists once a route has had such \
-     a name.",
+    "Shows the root certificate of the CA for private host names. The CA exists once a route has \
+     used such a name.",
 );
 
 /// The certificate of one host.
@@ -41,17 +42,17 @@ pub struct Certificate {
     pub host: String,
     /// `valid`, `renewing`, `pending`, `failing`, `expired` or `unused`.
     pub state: String,
-    /// Where the next one comes from: `acme`, `local`, `secret NAME` or `wildcard NAME`.
+    /// The source of the host's next certificate: `acme`, `local`, `secret NAME` or `wildcard
+    /// NAME`.
     pub source: String,
-    /// What is wrong or still awaited.
+    /// The current problem, or the step that is still pending.
     pub problem: Option<String>,
     pub issued: Option<IssuedCertificate>,
     /// The URL of the order that is under way.
     pub order: Option<String>,
     /// The next request to the CA is not sent before this time.
     pub retry_at: Option<String>,
-    /// A rotation of its key has not ended: the old certificate is still served, or not yet
-    /// revoked.
+    /// A key rotation is in progress: the old certificate is still served, or not yet revoked.
     #[serde(default)]
     pub rotating: bool,
     /// The CA has refused to revoke an old certificate in the last rotation.
@@ -71,7 +72,7 @@ words! {
     }
 }
 
-/// What a rotation replaces.
+/// Selects the keys to rotate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateQuery {
@@ -82,11 +83,11 @@ pub struct RotateQuery {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Rotated {
-    /// What is left for the user to do.
+    /// The steps that the user still has to take.
     pub warnings: Vec<String>,
 }
 
-/// What is served for a host.
+/// The certificate that is served for a host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IssuedCertificate {
@@ -95,7 +96,7 @@ pub struct IssuedCertificate {
     pub serial: String,
     pub not_before: String,
     pub not_after: String,
-    /// When its successor is due.
+    /// When the certificate is due for renewal.
     pub renew_at: String,
     /// The chain in PEM.
     pub chain: String,
@@ -109,7 +110,7 @@ pub struct LocalRoot {
     pub certificate: String,
 }
 
-/// How certificates are ordered.
+/// The settings for ordering certificates from an ACME CA.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AcmeSettings {
@@ -132,7 +133,7 @@ pub struct AcmeSettings {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NamedKey {
-    /// The name by which its issuer knows it.
+    /// The id that the key's issuer has assigned to it.
     #[serde(rename = "ID")]
     pub id: String,
     /// The name of the secret.

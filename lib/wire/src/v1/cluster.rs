@@ -12,13 +12,13 @@ const BACKUP_KEY: &[(&str, &str)] =
 pub const UPDATE_SECRET: Endpoint<(), VersionQuery, DockerObject> = Endpoint::new(
     Method::Post,
     "/secrets/{name}/update",
-    "Updates a secret like Docker's route, and also accepts new data.",
+    "Updates a secret like Docker's endpoint, but also accepts new data.",
 )
 .status(200);
 pub const UPDATE_CONFIG: Endpoint<(), VersionQuery, DockerObject> = Endpoint::new(
     Method::Post,
     "/configs/{name}/update",
-    "Updates a config like Docker's route, and also accepts new data.",
+    "Updates a config like Docker's endpoint, but also accepts new data.",
 )
 .status(200);
 pub const TOKENS: Endpoint<TokenStates> =
@@ -133,7 +133,7 @@ pub struct RestoreQuery {
 pub struct StateSummary {
     #[serde(rename = "ClusterID")]
     pub cluster_id: String,
-    /// The newest change of an object in this state. Later changes are lost.
+    /// The time of the latest change to any object in this state. Later changes are lost.
     pub changed_at: String,
     /// The names of the services.
     pub services: Vec<String>,

@@ -29,19 +29,20 @@ pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
 pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/swarm/backups/checks",
-    "Starts a check of the repository with the cluster's state, and a restore test of its last \
-     backup.",
+    "Starts a check of the backup repository for the cluster's state, and a restore test of its \
+     last backup.",
 );
 pub const ACCEPT: Endpoint = Endpoint::new(
     Method::Post,
     "/swarm/backups/accept",
-    "Marks a restored cluster as production. On any other cluster, it accepts the current content \
-     of the repository with the cluster's state.",
+    "Marks a restored cluster as production. On any other cluster, accepts the current content of \
+     the backup repository for the cluster's state.",
 );
 pub const RESTORE: Endpoint<StateSummary, RestoreQuery, StateSource> = Endpoint::new(
     Method::Post,
     "/swarm/backups/restore",
-    "Loads the images of a backup in a repository, and makes this node the only manager of its cluster. The node is paused.",
+    "Restores the cluster from a backup in a repository: loads the backup's images, and makes \
+     this node the only manager. The node is paused.",
 );
 
 objects! {
@@ -96,7 +97,7 @@ objects! {
     pub struct StateSource {
         /// The repository.
         from: String,
-        /// The content of the secret that opens it.
+        /// The credentials for the repository, in the format of its secret.
         credentials: Sensitive,
         /// The id of the restic snapshot, or a prefix of it. The default is the newest.
         snapshot: Option<String>,

@@ -1,4 +1,4 @@
-//! What fills the disk of a node, and how to free it. The node `self` also works on a worker and
+//! A node's disk usage, and pruning to free space. The node name `self` also works on a worker and
 //! outside of a cluster.
 //!
 //! Nodes also send these types to each other, so a field that is added needs a default.
@@ -19,10 +19,11 @@ pub const NODE_DISK: Endpoint<NodeDisk> = Endpoint::new(
 pub const PRUNE_NODE: Endpoint<NodePruned, (), PruneNode> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/prune",
-    "Removes a node's unused images without a name, its build cache, and what the body asks for.",
+    "Removes a node's unused untagged images, its build cache, and anything else that the request \
+     body selects.",
 );
 
-/// What takes space on a disk.
+/// A kind of data that uses disk space.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -60,7 +61,7 @@ pub struct NodeDisk {
 pub struct DiskShare {
     pub kind: DiskKind,
     pub bytes: u64,
-    /// The part of it that no container and no service needs.
+    /// The bytes of this kind that no container or service needs.
     pub unused_bytes: u64,
 }
 
@@ -70,14 +71,14 @@ pub struct DiskShare {
 pub struct DiskItem {
     pub kind: DiskKind,
     pub name: String,
-    /// An image counts with the layers that it shares with others.
+    /// The size. For an image, it includes layers that are shared with other images.
     pub bytes: u64,
     /// Whether a container or a service needs it.
     pub in_use: bool,
 }
 
-/// What a prune removes besides the build cache and the unused images without a name. What a
-/// service needs always stays.
+/// Selects what a prune removes in addition to the build cache and unused untagged images. Anything
+/// that a service needs is always kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct PruneNode {
@@ -90,7 +91,7 @@ pub struct PruneNode {
     pub volumes: Vec<String>,
 }
 
-/// What a prune has removed.
+/// The result of a prune.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodePruned {
@@ -98,7 +99,7 @@ pub struct NodePruned {
     pub kinds: Vec<PrunedShare>,
 }
 
-/// What a prune has removed of one kind.
+/// The result of a prune for one kind of data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PrunedShare {

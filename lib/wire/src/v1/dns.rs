@@ -18,7 +18,8 @@ pub const UPDATE: Endpoint<(), (), DnsRecordsUpdate> = Endpoint::new(
 pub const ADOPT: Endpoint = Endpoint::new(
     Method::Post,
     "/ingress/dns/names/{name}/adopt",
-    "Has the leader replace the A, AAAA and CNAME records of a name with the cluster's. The name is `pending` until then.",
+    "Makes the leader replace the A, AAAA and CNAME records of a host name with the cluster's \
+     records. The name is `pending` until then.",
 );
 
 words! {
@@ -47,15 +48,15 @@ objects! {
         /// How long resolvers keep a record. It is never less than the provider allows.
         #[serde(rename = "TTLSeconds")]
         ttl_seconds: u64,
-        /// How long a name keeps its records after its last route.
+        /// How long a name's records are kept after its last route is removed.
         keep_seconds: u64,
         /// Whether floating IPs are published instead of the nodes' addresses.
         floating: bool,
-        /// The names that are left to the user.
+        /// The names whose records the user manages, and the leader does not touch.
         ignored: Vec<String>,
         /// The addresses that the names should have now.
         addresses: Vec<String>,
-        /// What keeps the records from doing their job, and which of your own records to change.
+        /// Problems that keep the records from working, and which of your own records to change.
         warnings: Vec<String>,
         /// It is empty unless the records are enabled.
         names: Vec<DnsName>,
@@ -65,7 +66,7 @@ objects! {
     pub struct DnsName {
         name: String,
         state: DnsNameState,
-        /// The addresses in the records that are the cluster's.
+        /// The addresses in the records that the cluster manages.
         addresses: Vec<String>,
         /// Why it has that state, as a phrase that follows the name.
         note: String,
@@ -83,8 +84,8 @@ objects! {
         keep_seconds: Option<u64>,
         /// Whether floating IPs are published instead of the nodes' addresses. The default is true.
         floating: Option<bool>,
-        /// Names to leave to the user, with the records that they have. `*.example.com` also stands
-        /// for the names that it covers.
+        /// Names that the leader should stop managing. Their existing records are kept.
+        /// `*.example.com` also stands for the names that it covers.
         ignore_add: Vec<String>,
         ignore_remove: Vec<String>,
     }

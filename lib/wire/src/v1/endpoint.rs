@@ -39,7 +39,7 @@ pub struct Endpoint<Answer = (), Query = (), Body = ()> {
 }
 
 impl<Answer, Query, Body> Endpoint<Answer, Query, Body> {
-    /// A route that responses with status 200, or with 204 if its response is `()`.
+    /// Creates a route that responds with status 200, or with 204 if its response is `()`.
     pub const fn new(method: Method, path: &'static str, summary: &'static str) -> Self {
         let status = if size_of::<Answer>() == 0 { 204 } else { 200 };
         let operation = Operation { method, path, summary, status, headers: &[] };

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 /// Docker has them.
 pub const ERROR_CODE_HEADER: &str = "shoal-error-code";
 
-/// Docker's message for a route that does not exist. It is frozen, because nothing else tells a
-/// client that an older daemon lacks the route, and not the object.
+/// Docker's message for a route that does not exist. It must never change, because it is the only
+/// way for a client to tell that an older daemon lacks the route, rather than the object.
 pub const NO_SUCH_ROUTE: &str = "page not found";
 
-/// The body of a failed request. Its names are in lower case, so that a reader of Docker's errors
-/// finds `message`.
+/// The body of an error response. Its field names are lower case, so that clients that parse
+/// Docker's errors find `message`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Error {
     pub code: ErrorCode,
@@ -48,11 +48,11 @@ pub enum ErrorCode {
     CommandNotFound,
     /// The container's program can't be executed.
     CommandNotExecutable,
-    /// Only a manager can answer this, and this node runs none.
+    /// Only a manager can handle the request, and this node is not running a manager.
     NotAManager,
     /// The daemon, the leader or another node can't answer now. Try again later.
     Unavailable,
-    /// The change may have taken effect. Read before you repeat it.
+    /// The change may or may not have taken effect. Check the current state before you retry.
     OutcomeUnknown,
     /// Docker has this feature, and Shoal does not.
     NotImplemented,
@@ -61,8 +61,8 @@ pub enum ErrorCode {
     /// It is ambiguous which backup is meant. The message lists the candidates: repeat the request
     /// with a choice.
     ChoiceNeeded,
-    /// The change would stop tasks that have data, lose data, or open something to the internet.
-    /// The message names what, and the field with which the request accepts that.
+    /// The change would stop tasks that have data, lose data, or expose something to the internet.
+    /// The message names the risk, and the request field that accepts it.
     ForceNeeded,
     /// A code of a later version, or an answer without a code.
     #[serde(other)]

@@ -38,8 +38,8 @@ pub struct EventsQuery {
     pub node: Option<String>,
     /// The filters of Docker's `GET /events`, such as `{"type":["service","task"]}`.
     pub filters: Option<String>,
-    /// Only changes and trouble. It leaves out the routine of containers, images, tasks and
-    /// scheduled runs.
+    /// Only changes and problems. Routine events of containers, images, tasks and scheduled runs
+    /// are omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub important: bool,
 }
@@ -55,12 +55,11 @@ pub enum EventLine {
     Synced,
 }
 
-/// Something that has happened. It never holds an environment, a program's arguments or a secret's
-/// data.
+/// An event. It never contains environment variables, a program's arguments or a secret's data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Event {
-    /// By the clock of the node, or for the scope `swarm` by that of the leader.
+    /// The time by the node's clock, or by the leader's clock if the scope is `swarm`.
     pub time: String,
     /// The kind of object: `container`, `image`, `volume`, `network`, `builder`, `daemon`,
     /// `service`, `task`, `stack`, `condition`, `node`, `secret` or `config`.
@@ -80,7 +79,8 @@ pub struct Event {
     /// The user who has asked for it: the name of a login, or `USER@NODE`. Absent if Shoal or a
     /// program has caused it.
     pub author: Option<String>,
-    /// The node on which it has happened, or to which. Absent outside of a cluster.
+    /// The node on which the event happened, or that the event is about. Absent outside of a
+    /// cluster.
     #[serde(rename = "NodeID")]
     pub node_id: Option<String>,
     /// That node's name.

@@ -37,13 +37,14 @@ pub struct RequestsQuery {
     pub examples: Option<usize>,
 }
 
-/// What all nodes have kept.
+/// The failed requests that are stored on all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct FailedRequests {
     /// In the order of their kinds, and then newest first.
     pub groups: Vec<RequestGroup>,
-    /// How many more requests were counted, of whose paths no example was kept.
+    /// The number of additional requests that were counted, but for whose paths no example was
+    /// stored.
     pub left_out: u64,
     /// The nodes whose requests are missing.
     pub silent_nodes: Vec<SilentNode>,
@@ -66,7 +67,7 @@ pub struct RequestGroup {
     pub status: Option<u16>,
     /// Such as `the task was killed for lack of memory`. The wording may change between versions.
     pub reason: String,
-    /// It includes the requests of a burst that were counted but not stored.
+    /// The number of requests, including those of a burst that were counted but not stored.
     pub count: u64,
     /// When the oldest request began.
     pub first: String,
@@ -91,24 +92,26 @@ pub enum FailureKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct FailedRequest {
-    /// The id that the task and the error page got.
+    /// The request id, which was passed to the task and shown on the error page.
     #[serde(rename = "ID")]
     pub id: String,
     /// When it began, by the clock of its ingress node.
     pub time: String,
-    /// The whole path, without the query and control characters. It is null if the group's is.
+    /// The whole path, without the query and control characters. It is null if the group's path is
+    /// null.
     pub path: Option<String>,
     pub duration_ms: u64,
     /// The number of the task's version, as `stack history` and `svc history` show it.
     pub release: Option<u64>,
     /// The task's name, such as `shop_web.2`, if it is still known.
     pub task: Option<String>,
-    /// The task that got the request, or whose end left the service without one.
+    /// The task that received the request, or whose exit left the service without any task.
     #[serde(rename = "TaskID")]
     pub task_id: Option<String>,
     /// The name of the ingress node.
     pub node: String,
-    /// It is null if the service was removed.
+    /// The time span of the service's log around the request. It is null if the service was
+    /// removed.
     pub log: Option<LogSpan>,
 }
 

@@ -11,17 +11,18 @@ use std::collections::BTreeMap;
 pub const EXISTING_DATA: Endpoint<ExistingData, (), WantedVolumes> = Endpoint::new(
     Method::Post,
     "/stacks/{name}/existing-data",
-    "Asks the nodes for data, in Shoal or in Docker, that the new volumes of a stack would not get.",
+    "Searches the nodes for existing data, in Shoal or in Docker, that the new volumes of a stack \
+     would not contain.",
 );
 pub const SCAN: Endpoint<Vec<DockerSurvey>, (), SurveyRequest> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/survey",
-    "Asks each node which Docker objects of a project it has.",
+    "Lists the Docker objects of a project on each node.",
 );
 pub const TAKE_IMAGE: Endpoint<TakenImage, (), DockerImage> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/image",
-    "Has a node copy an image from its Docker.",
+    "Makes a node copy an image from its local Docker daemon.",
 );
 pub const READ_SECRET: Endpoint<SecretContent, (), SecretPlace> = Endpoint::new(
     Method::Post,
@@ -31,7 +32,7 @@ pub const READ_SECRET: Endpoint<SecretContent, (), SecretPlace> = Endpoint::new(
 pub const STEP: Endpoint<(), (), MoveStep> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/step",
-    "Has a node stop its part of a project, or start it again. Each step is idempotent.",
+    "Makes a node stop or restart its part of a Docker project. Each step is idempotent.",
 );
 
 words! {
@@ -60,8 +61,9 @@ words! {
         WindDown = "wind_down",
     }
 
-    /// `task` is a file in a running container. The other two are objects that a manager of the
-    /// Swarm has. For a `secret`, it runs a service for a moment.
+    /// Where a secret or a config is read from. `task` is a file in a running container. `secret`
+    /// and `config` are objects on a manager of the Swarm. Reading a `secret` briefly runs a
+    /// service.
     pub enum SecretSource { Task = "task", Secret = "secret", Config = "config" }
 
     /// Where data was found: in a directory, such as that of a Docker volume, or in a local volume
@@ -82,33 +84,33 @@ objects! {
         path: Option<String>,
     }
 
-    /// What the nodes claim to have.
+    /// The existing data that the nodes report.
     pub struct ExistingData {
         found: Vec<UnadoptedData>,
         /// The names of the nodes that gave no answer.
         silent_nodes: Vec<String>,
     }
 
-    /// Data that a volume gets only if it is adopted.
+    /// Existing data that a volume will not use unless the user adopts it.
     pub struct UnadoptedData {
         volume: String,
         node: String,
         kind: DataKind,
         /// The directory. It is shown to a deployer only if the stack may bind it.
         path: Option<String>,
-        /// A container of the project runs on it in Docker.
+        /// A running Docker container of the project uses the data.
         in_use: bool,
-        /// Any running container of Docker can write it.
+        /// Some running Docker container has write access to the data.
         has_writer: bool,
         /// Docker has used it since a migration copied it, so the cluster's volume is out of date.
         newer: bool,
     }
 
-    /// What an inventory of a Docker project collects besides listing the project.
+    /// Selects what an inventory of a Docker project collects, in addition to listing the project.
     pub struct SurveyRequest {
         /// The directories to measure.
         measure: Vec<String>,
-        /// What to take fingerprints of, by the id of the container.
+        /// The files to fingerprint, by container id.
         compare: BTreeMap<String, WantedPrints>,
     }
 
@@ -120,15 +122,16 @@ objects! {
         secrets: Vec<String>,
     }
 
-    /// Hashes of what a container runs with.
+    /// Hashes of the files and settings that a container runs with.
     pub struct Fingerprints {
-        /// Those of the files in each tree. A tree that is too large or can't be read is missing.
+        /// The hashes of the files in each tree. A tree that is too large or can't be read is
+        /// omitted.
         trees: BTreeMap<String, BTreeMap<String, String>>,
-        /// A secret that the container lacks is missing.
+        /// The hashes of the secrets. A secret that the container lacks is omitted.
         secrets: BTreeMap<String, String>,
         /// Null if Docker no longer has the container.
         process: Option<ProcessPrints>,
-        /// What its image would give it.
+        /// The hashes of the process settings that the container's image would provide.
         image: ProcessPrints,
     }
 
@@ -151,9 +154,9 @@ objects! {
         swarm_node: String,
         swarm_manager: bool,
         containers: Vec<DockerContainer>,
-        /// Only a manager of the Swarm knows them.
+        /// The stack's Swarm services. Only a manager of the Swarm reports them.
         services: Vec<SwarmService>,
-        /// The names of all the Swarm's secrets, which also only a manager knows.
+        /// The names of all the Swarm's secrets. Only a manager of the Swarm reports them.
         secrets: Vec<String>,
         configs: Vec<String>,
         /// The file that the step `save` has written.
@@ -162,7 +165,7 @@ objects! {
         handed_over: bool,
         /// The size in bytes of each directory that was to be measured.
         sizes: BTreeMap<String, u64>,
-        /// By the id of each container that was to be compared.
+        /// The requested fingerprints, by container id.
         prints: BTreeMap<String, Fingerprints>,
         /// The free disk space in Shoal's data root.
         free_bytes: u64,
@@ -177,9 +180,9 @@ objects! {
         /// It is a task of a Swarm.
         task: bool,
         running: bool,
-        /// It runs, or did until the migration stopped it.
+        /// The container is running, or was running until the migration stopped it.
         was_running: bool,
-        /// Docker no longer has it.
+        /// The container no longer exists in Docker.
         removed: bool,
         started_at: String,
         /// 0 while it runs.
@@ -188,12 +191,12 @@ objects! {
         image: String,
         #[serde(rename = "ImageID")]
         image_id: String,
-        /// 0 if the node has taken the image already.
+        /// The size of the container's image, or 0 if the node has already imported it.
         image_bytes: u64,
         mounts: Vec<DockerMount>,
     }
 
-    /// A volume or a bind of such a container.
+    /// A volume or bind mount of a project's container.
     pub struct DockerMount {
         /// Null for a bind.
         volume: Option<String>,
@@ -202,7 +205,7 @@ objects! {
         target: String,
         writable: bool,
         content: MountContent,
-        /// It has data under the container's host name, as RabbitMQ's has.
+        /// The mount has data stored under the container's host name, as RabbitMQ does.
         needs_hostname: bool,
         /// The running containers outside of the project that can write it.
         other_writers: Vec<String>,
@@ -213,7 +216,7 @@ objects! {
         name: String,
         /// The Swarm's ids of the machines on which it runs.
         nodes: Vec<String>,
-        /// The path of each in the containers, by its name.
+        /// The path of each secret in the containers, by the secret's name.
         secrets: BTreeMap<String, String>,
         configs: BTreeMap<String, String>,
     }
@@ -223,11 +226,12 @@ objects! {
         node: String,
         #[serde(rename = "ID")]
         id: String,
-        /// It gets this name if it comes from no registry, and the name is free.
+        /// The name to give the image if it is not from a registry and the name is unused.
         name: String,
     }
 
-    /// What a service needs to run exactly that image.
+    /// The digest and platform of an imported image, which a service needs to run exactly that
+    /// image.
     pub struct TakenImage { digest: String, os: String, architecture: String }
 
     /// Where a secret or a config can be read.

@@ -19,7 +19,7 @@ pub const INVITE: Endpoint<Invitation, (), NewInvitation> = Endpoint::new(
 .status(201);
 
 pub const GRANT: Endpoint<Identity, (), Grant> =
-    Endpoint::new(Method::Post, "/users/{name}/grant", "Gives an identity of any kind a grant.");
+    Endpoint::new(Method::Post, "/users/{name}/grant", "Adds a grant to an identity of any kind.");
 
 pub const REVOKE: Endpoint<Identity, (), Revocation> = Endpoint::new(
     Method::Post,
@@ -89,7 +89,8 @@ words! {
         Oidc = "oidc",
     }
 
-    /// An `invitation` and a `link` have not been used yet.
+    /// The kind of a credential. An `invitation` and a `link` are credentials that have not been
+    /// redeemed yet.
     pub enum LoginKind {
         Certificate = "certificate",
         Token = "token",
@@ -112,8 +113,8 @@ objects! {
         ports: Vec<String>,
     }
 
-    /// What to revoke from the grants that have this role and name these stacks. If hosts or ports
-    /// are given, only those are revoked.
+    /// Selects what to revoke from the grants that match this role and these stacks. If hosts or
+    /// ports are given, only those are revoked.
     pub struct Revocation {
         /// Null matches any role.
         role: Option<Role>,
@@ -134,7 +135,7 @@ objects! {
         logins: Vec<Login>,
     }
     omitempty {
-        /// For the kind `oidc`: what the provider's token must say.
+        /// For the kind `oidc`: the claims that the provider's token must have.
         claims: BTreeMap<String, String>,
     }
 
@@ -145,19 +146,19 @@ objects! {
         kind: LoginKind,
         created_at: String,
         expires_at: Option<String>,
-        /// Who it is, as the provider says.
+        /// The user's subject, as reported by the provider.
         subject: Option<String>,
-        /// The computer that has the certificate, as its client says.
+        /// The name of the computer that has the certificate, as reported by its client.
         device: Option<String>,
     }
 
-    /// An invitation to make.
+    /// An invitation to create.
     pub struct NewInvitation {
-        /// Those of a new user. None for a user that exists.
+        /// The grants of a new user. Empty for an existing user.
         grants: Vec<Grant>,
         /// When a new user expires. The default is never.
         expires_seconds: Option<u64>,
-        /// How long the link works. The default is a day, and the most is seven.
+        /// How long the link is valid. The default is one day, and the maximum is seven days.
         valid_seconds: Option<u64>,
     }
 
@@ -171,7 +172,7 @@ objects! {
     /// A token to create.
     pub struct NewAccessToken {
         grants: Vec<Grant>,
-        /// The default is 90 days, and the most is 366.
+        /// The token's lifetime. The default is 90 days, and the maximum is 366 days.
         expires_seconds: Option<u64>,
     }
 
@@ -192,7 +193,7 @@ objects! {
         grants: Vec<Grant>,
         /// Null on a daemon's own sockets, where everybody is root.
         login: Option<LoginKind>,
-        /// Who it is, as the provider says.
+        /// The user's subject, as reported by the provider.
         subject: Option<String>,
         expires_at: Option<String>,
     }
@@ -213,7 +214,7 @@ objects! {
         url: String,
     }
 
-    /// What follows `#code=` in a browser's link.
+    /// The code in a browser login link: the part after `#code=`.
     pub struct LinkCode {
         code: String,
     }
@@ -226,7 +227,7 @@ objects! {
         expires_at: Option<String>,
     }
 
-    /// What to remove.
+    /// Selects whether to remove a whole user or only one login.
     #[serde(deny_unknown_fields)]
     pub struct RemoveUserQuery {
         /// Only the login with this id.

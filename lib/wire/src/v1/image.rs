@@ -14,20 +14,21 @@ pub const PUSH: Endpoint<Pushed, ImageQuery> =
 pub const PIN: Endpoint<PinnedImage, ImageQuery> = Endpoint::new(
     Method::Get,
     "/images/pin",
-    "Resolves an image name to a digest, so that all tasks of a service run the same one. It \
-     fails if nodes have different images under the name.",
+    "Resolves an image name to a digest, so that all tasks of a service run the same image. Fails \
+     if the name refers to different images on different nodes.",
 )
 .headers(REGISTRY_AUTH);
 pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
     Method::Get,
     "/services/{name}/second-copy",
-    "Shows whether those images of a service that no registry has are on at least two nodes.",
+    "Shows whether each image of a service that is not in a registry is stored on at least two \
+     nodes.",
 );
 pub const KEPT_CONTEXT: Endpoint<Binary, BuildQuery> = Endpoint::new(
     Method::Get,
     "/build/contexts/{name}",
-    "Returns the fingerprints of the build context that the node has kept under this name, or nothing. `POST /build` \
-     with `delta=NAME` then takes only the differences from it.",
+    "Returns the fingerprints of the build context that the node has cached under this name, if \
+     any. `POST /build` with `delta=NAME` then needs only the changes to that context.",
 );
 pub const REPOSITORIES: Endpoint<Vec<String>, ImageQuery> = Endpoint::new(
     Method::Get,
@@ -65,7 +66,7 @@ pub struct BuildQuery {
     pub stack: Option<String>,
 }
 
-/// The outcome of bringing an image to the nodes.
+/// The result of distributing an image to the nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Pushed {
@@ -90,7 +91,7 @@ pub struct NodePush {
 pub enum SecondCopy {
     /// The images would survive the loss of a node, or a second copy would not help.
     Done,
-    /// The leader has not heard from all nodes yet.
+    /// Not all nodes have reported to the leader yet.
     Unknown,
     /// Only the node named `Holder` has `Image`.
     Missing { image: String, holder: String, progress: CopyProgress },
@@ -126,19 +127,19 @@ pub struct Deleted {
 }
 
 objects! {
-    /// What a service's spec gets in place of an image's name.
+    /// The result of pinning an image to its digest, for use in a service's spec.
     pub struct PinnedImage {
         /// The name with its digest. Null if the name is to stay as it is.
         image: Option<String>,
         /// The machines that the image is for, as in `Placement.Platforms`.
         platforms: Vec<Platform>,
-        /// Why the name was not found, and what follows from that.
+        /// Why the image was not found, and the consequences.
         warning: Option<String>,
     }
 }
 
 impl PinnedImage {
-    /// The image that Docker's `GET /distribution/{name}/json` has `found`.
+    /// Pins the image `name` to `found`, the response of Docker's `GET /distribution/{name}/json`.
     pub fn new(name: &str, found: crate::docker::image::DistributionInspect) -> Self {
         let platforms = found.platforms.into_iter();
         let platforms =

@@ -7,7 +7,7 @@ use crate::define::with_schema::{objects, words};
 pub const INGRESS: Endpoint<Ingress> = Endpoint::new(
     Method::Get,
     "/ingress",
-    "Lists the ingress nodes, says which of them are in service, and shows the settings for that.",
+    "Lists the ingress nodes, and shows which of them are in service and the related settings.",
 );
 
 pub const UPDATE: Endpoint<(), (), IngressUpdate> = Endpoint::new(
@@ -76,8 +76,9 @@ words! {
         Failed = "failed",
     }
 
-    /// A node may stop unless it is `waiting`. After `timed_out` it may still receive traffic, and
-    /// the `last` node has no other node to take over its traffic.
+    /// Whether a node has finished leaving service. It may stop in any state except `waiting`.
+    /// After `timed_out` it may still receive traffic. `last` means that no other node can take
+    /// over its traffic.
     pub enum LeaveState {
         Left = "left",
         Waiting = "waiting",
@@ -89,7 +90,7 @@ words! {
 objects! {
     /// The cluster's ingress.
     pub struct Ingress {
-        /// The ingress nodes, and the others that have a confirmed address, by name.
+        /// The ingress nodes, and any other nodes that have a confirmed address, by name.
         nodes: Vec<IngressNode>,
         floating: Vec<FloatingAddress>,
         /// The longest time that a reboot, an upgrade or a removal waits for clients to move to
@@ -111,13 +112,14 @@ objects! {
         standing: IngressStanding,
         /// Why it has that status, or what it waits for.
         reason: String,
-        /// When that last changed. It is known only while something follows the nodes in service.
+        /// When the status last changed. It is known only while something tracks which nodes are in
+        /// service.
         since: Option<String>,
-        /// Whether a load balancer checks it.
+        /// Whether a load balancer runs health checks against the node.
         balanced: bool,
         /// Set while it is drained or leaving.
         leaving: Option<Leaving>,
-        /// It has returned from its last absence, and a load balancer has had the time to notice.
+        /// The node is back after its last absence, and a load balancer has had time to notice.
         settled: bool,
     }
 
@@ -128,7 +130,7 @@ objects! {
         /// The network interface, if the user has named one.
         interface: Option<String>,
         state: FloatingState,
-        /// The name of the node that holds it.
+        /// The name of the node that owns the IP.
         node: Option<String>,
         /// When that node was chosen.
         since: Option<String>,
@@ -176,7 +178,7 @@ objects! {
         addresses: Vec<String>,
     }
 
-    /// How a node is to leave.
+    /// A request to take an ingress node out of service.
     pub struct LeaveRequest {
         /// Unless its daemon restarts, the node stays out of service for this long after it has
         /// left. The default is 300, and the maximum is a day.

@@ -2,12 +2,12 @@
 
 use crate::define::with_schema::words;
 
-/// Holds a [`Limit`], on any route. The daemon repeats it in its response. A daemon that does not
-/// repeat it has ignored it.
+/// The header that carries a [`Limit`], on any route. The daemon echoes it in its response. If the
+/// response lacks it, the daemon has ignored the limit.
 pub const LIMIT_HEADER: &str = "shoal-limit";
 
 words! {
-    /// With either limit, the routes that hand out secrets are refused.
+    /// A restriction on one request. Both variants reject the routes that return secrets.
     pub enum Limit {
         NoSecrets = "no-secrets",
         /// The routes that need the permission `write` are refused too.

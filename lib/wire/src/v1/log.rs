@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub const SERVICE_LOGS: Endpoint<Lines<LogsLine>, LogsQuery> = Endpoint::new(
     Method::Get,
     "/services/{name}/logs",
-    "Reads, searches and follows the logs of a service's tasks, also of those that have ended.",
+    "Reads, searches and follows the logs of a service's tasks, including tasks that have ended.",
 );
 pub const STACK_LOGS: Endpoint<Lines<LogsLine>, LogsQuery> = Endpoint::new(
     Method::Get,
@@ -23,7 +23,8 @@ pub const TASK_LOGS: Endpoint<Lines<LogsLine>, LogsQuery> = Endpoint::new(
     "Reads, searches and follows the log of one task.",
 );
 
-/// A time is in RFC 3339, in seconds since 1970, or a span before now such as `24h`.
+/// Selects log lines. A time is in RFC 3339, in seconds since 1970, or a span before now such as
+/// `24h`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LogsQuery {
@@ -31,8 +32,8 @@ pub struct LogsQuery {
     pub since: Option<String>,
     /// Leave out lines after this time. Not with `follow`.
     pub until: Option<String>,
-    /// Only the last so many lines of each container, and of each slot's removed containers
-    /// together. With `grep` or `until`, the last that pass them. The default is all.
+    /// Return only this many of the last lines of each container. A slot's removed containers count
+    /// as one. With `grep` or `until`, only matching lines are counted. The default is all.
     pub tail: Option<u64>,
     /// Continue to stream new lines, also from new tasks. Lines then arrive as the nodes send them.
     /// Without it, they are ordered by time.
@@ -78,7 +79,7 @@ pub struct LogLine {
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Where a program has written a line.
+/// The output stream to which a program wrote a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LogStream {

@@ -5,8 +5,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-pub const CHECK: Endpoint<MeshCheck> =
-    Endpoint::new(Method::Get, "/net/check", "Asks every node for the paths to its peers.");
+pub const CHECK: Endpoint<MeshCheck> = Endpoint::new(
+    Method::Get,
+    "/net/check",
+    "Queries every node for the network paths to its peers.",
+);
 pub const ROTATE_KEYS: Endpoint<(), RotateKeysQuery> =
     Endpoint::new(Method::Post, "/net/rotate-keys", "Makes nodes replace their WireGuard keys.");
 
@@ -18,7 +21,7 @@ pub struct MeshCheck {
     pub nodes: Vec<NodeCheck>,
 }
 
-/// What the leader knows about one node's networks, and what that node reports.
+/// The state of one node's networks, according to the leader and to the node itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeCheck {
@@ -42,8 +45,8 @@ pub struct NodeCheck {
     /// Published ports, such as `80/tcp`, that the node can't serve because one of its processes
     /// uses them.
     pub taken_ports: Vec<String>,
-    /// What the node's firewall stops. A sentence about a published port has the command that opens
-    /// it.
+    /// The traffic that the node's firewall blocks. A warning about a published port includes the
+    /// command that opens it.
     pub firewall_warnings: Vec<String>,
     /// Why the node gave no report.
     pub error: Option<String>,
@@ -71,7 +74,7 @@ pub struct Peer {
     /// The node that relays the packets, if the path is `relay`.
     #[serde(rename = "RelayID")]
     pub relay_id: Option<String>,
-    /// Where WireGuard sends to.
+    /// The address to which WireGuard sends the peer's packets.
     pub endpoint: Option<SocketAddr>,
     /// Milliseconds since the last handshake. Null if there was none.
     pub handshake_age_ms: Option<u64>,

@@ -1,4 +1,5 @@
-//! One-off tasks: one command with the settings of a service, for as long as its client stays.
+//! One-off tasks, which run one command with the settings of a service for as long as the client
+//! stays connected.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::{objects, words};
@@ -6,9 +7,9 @@ use crate::define::with_schema::{objects, words};
 pub const CREATE_ONE_OFF: Endpoint<OneOffTask, (), OneOffSpec> = Endpoint::new(
     Method::Post,
     "/services/{name}/one-offs",
-    "Creates a one-off task like those of `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE`. Once it \
-     has a container, the client has a minute to attach to that and start it, through the task's \
-     tunnel.",
+    "Creates a one-off task based on the tasks of `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE`. \
+     Once its container exists, the client has one minute to attach to the container and start it \
+     through the task's tunnel.",
 )
 .status(201);
 pub const GET_ONE_OFF: Endpoint<OneOffTask> = Endpoint::new(
@@ -30,10 +31,10 @@ words! {
     /// What a one-off task may do with the named volumes and the writable binds of its service.
     pub enum VolumeAccess {
         Exclusive = "exclusive",
-        /// It writes beside other tasks, unless a volume is set to have one writer.
+        /// The task may write while other tasks do, unless a volume is limited to one writer.
         Shared = "shared",
         ReadOnly = "read-only",
-        /// They are left out.
+        /// The volumes and writable bind mounts are not mounted.
         None = "none",
     }
 }

@@ -25,15 +25,16 @@ pub const WHAT_IF: Endpoint<NodeLoss> =
 pub const ASSIGN_PATH: Endpoint<(), (), PathAssignment> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/assign-path",
-    "Records that the data of a path, which services bind, is on this node. Nothing is copied.",
+    "Records that the data of a bind-mounted path is on this node. Nothing is copied.",
 );
 
 objects! {
-    /// The path whose data a node has.
+    /// Records that the data of a bind-mounted path is on a node.
     pub struct PathAssignment {
-        /// An absolute path. The paths below it go with it.
+        /// An absolute path. The paths below it are assigned too.
         path: String,
-        /// The name or id of the node that had this data, if several have their own.
+        /// The name or id of the node that had this data. It is needed if several nodes have their
+        /// own data at this path.
         from: Option<String>,
     }
 
@@ -56,19 +57,20 @@ objects! {
         node: String,
         /// The managers that have a vote.
         managers: u64,
-        /// How many of them would still answer.
+        /// The number of voting managers that would still be reachable.
         managers_left: u64,
         /// Without a quorum no task is replaced, and nothing can be changed.
         keeps_quorum: bool,
-        /// The services that would lose tasks, sorted by name. One whose `ServingMin` is 0 loses
-        /// all replicas. One with an `Obstacle` does not get them all back.
+        /// The services that would lose tasks, sorted by name. A service whose `ServingMin` is 0
+        /// loses all its replicas. For a service with an `Obstacle`, not all replicas can be
+        /// replaced.
         services: Vec<ServicePlan>,
-        /// The volumes whose data is on the node. One with neither a copy nor a backup would be
-        /// lost.
+        /// The volumes whose data is on the node. A volume with neither a standby copy nor a backup
+        /// would be lost.
         volumes: Vec<LostVolume>,
         /// The cluster has no other node.
         only_node: bool,
-        /// The host names whose service would lose all replicas, or that lead to no other node.
+        /// The host names whose service would lose all replicas, or that point to no other node.
         sites: Vec<String>,
         /// The node's data outside of named volumes, in words. It has no copy and no backup.
         other_data: Vec<String>,
@@ -82,7 +84,7 @@ objects! {
         replica_groups: Vec<GroupLoss>,
     }
 
-    /// What the absence of a node means for one replica group.
+    /// The impact of losing a node on one replica group.
     pub struct GroupLoss {
         /// How many members remain, in words.
         text: String,
@@ -92,15 +94,16 @@ objects! {
         lasting: bool,
     }
 
-    /// What is left of a volume's data in the other members of its replica group.
+    /// Describes which of a volume's data survives on the other members of its replica group.
     pub struct MemberLoss {
         /// How many members remain and what to do, in words.
         text: String,
-        /// The group is declared, so the other members are known to have the data.
+        /// The replica group is declared explicitly, so the other members are known to have the
+        /// data.
         declared: bool,
     }
 
-    /// What would be left of a volume.
+    /// A volume on a lost node, with the standby copy and the backup that would remain.
     pub struct LostVolume {
         name: String,
         /// The node with the youngest standby copy.

@@ -54,7 +54,7 @@ pub struct ServicePlan {
     pub action: Action,
     pub changes: Vec<Change>,
     pub tasks: Vec<PlannedTask>,
-    /// How many more tasks change than `Tasks` lists.
+    /// The number of changing tasks that `Tasks` does not list.
     pub unlisted_tasks: u64,
     /// How many tasks keep running.
     pub kept_tasks: u64,
@@ -74,7 +74,8 @@ pub struct ServicePlan {
     /// How the service is updated. Null unless it has a route, or is in a stack and has no data.
     #[serde(default)]
     pub update_rules: Option<UpdateRules>,
-    /// What is done about a new task for which no node has the memory, by the last measurements.
+    /// The action taken for a new task if, according to the latest measurements, no node has enough
+    /// memory for it.
     #[serde(default)]
     pub shortage: Option<String>,
     /// The replica group that the service is in after the change, in words.
@@ -114,12 +115,12 @@ pub struct PlannedTask {
     pub from: Option<String>,
     /// The node on which a task starts.
     pub to: Option<String>,
-    /// Why the new task finds no node.
+    /// Why the new task can't be placed on any node.
     pub refusals: Vec<Refusal>,
 }
 
-/// What happens in a slot. `replace` stays on the node, and `wait` means that the new task finds no
-/// node.
+/// The change in one slot. `replace` starts the new task on the same node, and `wait` means that
+/// the new task can't be placed on any node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskStep {

@@ -12,7 +12,8 @@ pub const SHOW: Endpoint<AccessPort> = Endpoint::new(
 pub const CHECK: Endpoint<PortReport> = Endpoint::new(
     Method::Get,
     "/access/listeners",
-    "Asks each manager whether it listens on the access port, and whether its firewall blocks it.",
+    "Checks whether each manager listens on the access port, and whether its firewall blocks the \
+     port.",
 );
 
 pub const OPEN: Endpoint<PortReport, (), OpenPort> = Endpoint::new(
@@ -28,8 +29,8 @@ pub const CLOSE: Endpoint<PortReport> = Endpoint::new(
 );
 
 words! {
-    /// A manager is `failing` if it does not do what the settings say, and `unknown` if it gives no
-    /// answer.
+    /// The state of the access port on one manager. It is `failing` if the manager does not match
+    /// the settings, and `unknown` if the manager does not respond.
     pub enum ListenerState {
         Listening = "listening",
         Closed = "closed",
@@ -44,7 +45,7 @@ objects! {
         open: bool,
         /// The TCP port on every manager.
         port: u16,
-        /// The name for browsers.
+        /// The host name that browsers use.
         name: Option<String>,
         /// The dashboard's address, while the port is open.
         #[serde(rename = "URL")]
@@ -63,11 +64,11 @@ objects! {
     pub struct PortReport {
         settings: AccessPort,
         listeners: Vec<PortListener>,
-        /// What keeps browsers from trusting the port.
+        /// The problems that keep browsers from trusting the port.
         warnings: Vec<String>,
     }
 
-    /// One manager.
+    /// The state of the access port on one manager.
     pub struct PortListener {
         node: String,
         /// Each as `IP:PORT`.
@@ -83,7 +84,7 @@ objects! {
     pub struct OpenPort {
         /// The default is 7443.
         port: Option<u16>,
-        /// The name for browsers. An empty text removes it.
+        /// The host name that browsers use. An empty string removes it.
         name: Option<String>,
         /// Replaces the root, ends all logins and removes all tokens. Only a caller without a
         /// login, as on a manager's socket, may set it.

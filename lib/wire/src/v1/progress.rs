@@ -1,4 +1,5 @@
-//! How far a service has come. The leader computes it, so every client shows the same.
+//! The progress of a service's rollout. The leader computes it, so that all clients show the same
+//! result.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::{objects, words};
@@ -10,8 +11,9 @@ pub const PROGRESS: Endpoint<Progress> = Endpoint::new(
 );
 
 words! {
-    /// `settling` means that all tasks are ready, but not yet for a second. `paused` is about the
-    /// update, and `failed` about tasks that are not started again.
+    /// The phase of a service's rollout. `settling` means that all tasks are ready, but for less
+    /// than a second so far. `paused` means that the update is paused, and `failed` that tasks have
+    /// failed and will not be restarted.
     pub enum Phase {
         Converging = "converging",
         Settling = "settling",
@@ -48,7 +50,8 @@ objects! {
         versions: Vec<VersionProgress>,
         /// Null without a canary.
         canary_health: Option<CanaryHealth>,
-        /// What only the running tasks could show, such as data in an anonymous volume.
+        /// Problems that can only be detected in running tasks, such as data in an anonymous
+        /// volume.
         warnings: Vec<String>,
     }
     omitempty {
@@ -68,13 +71,13 @@ objects! {
         version: u64,
         canary: bool,
         image: String,
-        /// Its share of the requests.
+        /// The percentage of requests that this version receives.
         percent: u8,
         desired_tasks: u64,
         ready_tasks: u64,
         /// The requests that the proxies have sent to its tasks.
         requests: u64,
-        /// Those of them that got a status of 5xx, or no answer.
+        /// The number of those requests that got a 5xx status or no response.
         errors: u64,
     }
 
@@ -89,7 +92,8 @@ objects! {
         at: String,
         /// Whether it happened after the last change of the service.
         recent: bool,
-        /// Whether the task has a terminal, so that its log has no frames.
+        /// Whether the task has a terminal, in which case its log is a raw stream rather than
+        /// multiplexed frames.
         tty: bool,
     }
 }

@@ -86,12 +86,14 @@ objects! {
         #[serde(rename = "ClientID")]
         client_id: Option<String>,
         client_secret: Option<String>,
-        /// What logins of people ask for, besides `openid`. The default is `email`.
+        /// The scopes that logins of people request, in addition to `openid`. The default is
+        /// `email`.
         scopes: Option<Vec<String>>,
         /// CA certificates in PEM that are trusted for its TLS, in addition to the system's.
         #[serde(rename = "CA")]
         ca: Option<String>,
-        /// A provider with this name, type and issuer gets these settings, and keeps its users.
+        /// If a provider with this name, type and issuer exists, replace its settings and keep its
+        /// users.
         replace: bool,
     }
 
@@ -104,7 +106,7 @@ objects! {
         warnings: Vec<String>,
     }
 
-    /// What the admin should know about a provider that was removed.
+    /// The response to removing a provider, with notices for the admin.
     pub struct RemovedProvider {
         warnings: Vec<String>,
     }
@@ -125,7 +127,7 @@ objects! {
     /// A user who logs in through a provider.
     pub struct ProviderUser {
         name: String,
-        /// A token must have all of these.
+        /// The claims that a token must have, all of them.
         claims: BTreeMap<String, String>,
         /// How long a login lasts.
         session_seconds: u64,
@@ -134,7 +136,8 @@ objects! {
     /// How to remove a provider.
     #[serde(deny_unknown_fields)]
     pub struct RemoveProviderQuery {
-        /// Its users are removed too, which ends their sessions. Otherwise it must have none.
+        /// Remove the provider's users too, which ends their sessions. Without this, the provider
+        /// must have no users.
         #[serde(rename = "force")]
         force: bool,
     }
@@ -142,7 +145,7 @@ objects! {
     /// A user to add.
     pub struct NewProviderUser {
         name: String,
-        /// A token must have all of these. The subject is the claim `sub`.
+        /// The claims that a token must have, all of them. The subject is the claim `sub`.
         claims: BTreeMap<String, String>,
         grants: Vec<Grant>,
         /// How long a login lasts. The default is 12 hours for people, and 30 minutes for jobs.
@@ -155,7 +158,7 @@ objects! {
     pub struct AddedProviderUser {
         /// The type of its provider.
         r#type: ProviderType,
-        /// What `shoal user login` takes. It is no secret.
+        /// The address to pass to `shoal user login`. It is not secret.
         address: String,
         /// The audience that the token of a job must have.
         audience: String,
@@ -168,20 +171,20 @@ objects! {
 
     /// The provider with which a login begins.
     pub struct LoginChoice {
-        /// It may be left out if the cluster has only one for people.
+        /// The provider's name. It may be omitted if the cluster has only one provider for people.
         provider: Option<String>,
     }
 
     /// A login that has begun in a browser.
     pub struct BrowserLogin {
-        /// Where the browser goes next.
+        /// The URL to redirect the browser to.
         #[serde(rename = "URL")]
         url: String,
-        /// A secret that the browser keeps until it is back.
+        /// A secret that the browser keeps until the provider redirects it back.
         flow: String,
     }
 
-    /// What a browser has brought back from the provider.
+    /// The parameters with which the provider has redirected a browser back.
     pub struct BrowserReturn {
         flow: String,
         state: String,
@@ -192,12 +195,12 @@ objects! {
 
     /// A login that waits for its confirmation.
     pub struct DeviceLogin {
-        /// Where the person confirms it.
+        /// The URL at which the person confirms the login.
         #[serde(rename = "URL")]
         url: String,
         /// The code that the person enters or compares there.
         user_code: String,
-        /// A secret for the polls, as is `DeviceCode`.
+        /// A secret that each poll must include, along with `DeviceCode`.
         flow: String,
         device_code: String,
         /// The least time between two polls.
@@ -209,7 +212,7 @@ objects! {
     pub struct DevicePoll {
         flow: String,
         device_code: String,
-        /// The user to log in as, if several fit.
+        /// The user to log in as, if several users match.
         user: Option<String>,
     }
 
@@ -221,11 +224,11 @@ objects! {
         slow_down_seconds: u64,
     }
 
-    /// The proof of a CI job.
+    /// The credential with which a CI job logs in.
     pub struct JobToken {
         /// The token that its CI system has signed.
         token: String,
-        /// The user to log in as, if several fit.
+        /// The user to log in as, if several users match.
         user: Option<String>,
     }
 

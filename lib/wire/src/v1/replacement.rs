@@ -1,4 +1,4 @@
-//! What becomes of a node's data when another machine takes its place.
+//! Plans for a node's data when the node is replaced by another machine.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::{objects, words};
@@ -26,15 +26,15 @@ words! {
 }
 
 objects! {
-    /// What a node holds, and what its replacement would do with that.
+    /// The data on a node, and how replacing the node would affect it.
     pub struct Replacement {
         node: String,
         /// The node does not answer, so none of the data can come from it.
         lost: bool,
         /// The volumes whose data is on the node, sorted by name.
         volumes: Vec<HeldVolume>,
-        /// The constraints that only this node meets, by something other than its role and its
-        /// labels.
+        /// The placement constraints that only this node satisfies, other than through its role and
+        /// its labels.
         pins: Vec<Pin>,
         /// Sentences about other data on the node, and about the DNS records that lead to it.
         notes: Vec<String>,
@@ -55,7 +55,7 @@ objects! {
         #[serde(rename = "CopyNodeID")]
         copy_node_id: Option<String>,
         copy_node: Option<String>,
-        /// The time of the copy or the backup. What was written later is lost.
+        /// The time of the copy or the backup. Data written after this time is lost.
         as_of: Option<String>,
         /// Set if the node is lost, and other members of the volume's replica group serve.
         member: Option<super::placement::MemberLoss>,

@@ -61,20 +61,21 @@ objects! {
         /// A volume's id, its name, or `NAME@NODE`. A name that the cluster does not know becomes a
         /// new volume.
         volume: Option<String>,
-        /// In place of `Volume`: each volume of the repository that the cluster lacks, or whose
-        /// data is lost.
+        /// Instead of one `Volume`, restore every volume in the repository that the cluster lacks,
+        /// or whose data is lost.
         all: bool,
         /// Restores into the volume of this name, and leaves the original as it is.
         #[serde(rename = "As")]
         new_name: Option<String>,
-        /// Leaves the other volumes of its tasks as they are. If there are any, that needs `Force`.
+        /// Restore only this volume, and not the other volumes of its tasks. If there are such
+        /// volumes, `Force` is required.
         only: bool,
         /// The repository. The default is the volume's.
         from: Option<String>,
-        /// The name of the secret with its credentials. The default is the one that the cluster
-        /// knows for it, or `backup`.
+        /// The name of the secret with the repository's credentials. The default is the secret that
+        /// the cluster already uses for that repository, or else `backup`.
         secret: Option<String>,
-        /// Later backups are left out.
+        /// Ignore backups that were made after this time.
         at: Option<String>,
         /// The id of the restic snapshot, or a prefix of it. This is the only way to select another
         /// volume's backup.
@@ -94,10 +95,10 @@ objects! {
     /// The answer of [`RESTORE`].
     pub struct Restores {
         begun: Vec<BegunRestore>,
-        /// With `All`, the volumes that are not restored. Otherwise a refusal is the error of the
-        /// request.
+        /// With `All`: the errors of the volumes that are not restored. Without `All`, such an
+        /// error fails the whole request.
         refused: Vec<Error>,
-        /// What else the user should know.
+        /// Additional notes for the user.
         notes: Vec<String>,
     }
 
@@ -109,7 +110,7 @@ objects! {
         volume: String,
         #[serde(rename = "VolumeID")]
         volume_id: String,
-        /// Null if an earlier request has begun it.
+        /// The chosen backup. Null if an earlier request already started this restore.
         backup: Option<ChosenBackup>,
     }
 
@@ -121,7 +122,7 @@ objects! {
         /// The name of the node that made it.
         host: String,
     } omitempty {
-        /// In the header of a file: what else the user should know.
+        /// Additional notes for the user. Set only in the response header of a file.
         notes: Vec<String>,
     }
 
@@ -168,10 +169,10 @@ pub struct FileQuery {
     pub path: String,
     /// The repository. The default is the volume's.
     pub from: Option<String>,
-    /// The name of the secret with its credentials. The default is the one that the cluster knows
-    /// for it, or `backup`.
+    /// The name of the secret with the repository's credentials. The default is the secret that the
+    /// cluster already uses for that repository, or else `backup`.
     pub secret: Option<String>,
-    /// Later backups are left out.
+    /// Ignore backups that were made after this time.
     pub at: Option<String>,
     /// The id of the restic snapshot, or a prefix of it.
     pub snapshot: Option<String>,

@@ -1,4 +1,5 @@
-//! Changes that the leader reviews first. Its refusals have the code `force_needed`.
+//! Changes that the leader checks for risks first. It rejects a risky change with the code
+//! `force_needed`.
 
 use super::endpoint::{Endpoint, Method};
 use super::volume::Volume;
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 pub const DRAIN: Endpoint<Warnings, (), NodeDrain> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/drain",
-    "Drains a node, unless that stops tasks which have their data on it.",
+    "Drains a node, unless that would stop tasks whose data is on the node.",
 );
 pub const DRAIN_PROGRESS: Endpoint<DrainProgress> = Endpoint::new(
     Method::Get,
@@ -29,13 +30,14 @@ pub const CHECK_REMOVAL: Endpoint<(), (), MachineRemoval> = Endpoint::new(
 pub const CHOOSE_MACHINE: Endpoint<(), (), MachineChoice> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/choose",
-    "Selects which of the machines that share a node's key is that node. The others are locked \
-     out.",
+    "Selects which machine keeps a node's identity when several machines share its key. The \
+     others are locked out.",
 );
 pub const REVIEW_POLICY: Endpoint<Warnings, (), VolumePolicy> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/policy/review",
-    "Returns the warnings for giving a volume these settings. Nothing is changed.",
+    "Returns the warnings that applying these settings to a volume would cause. Nothing is \
+     changed.",
 );
 
 objects! {
@@ -43,16 +45,16 @@ objects! {
     pub struct NodeDrain {
         /// Accepts that tasks with data on the node stop until it is activated.
         force: bool,
-        /// How long to wait for replacements and jobs before what is left is stopped. The default
-        /// is 10 minutes, and 0 stops everything at once.
+        /// How long to wait for replacements and jobs before the remaining tasks are stopped. The
+        /// default is 10 minutes, and 0 stops everything at once.
         timeout_milliseconds: Option<u64>,
     }
 
     /// The progress of a node's drain. The lists have names of tasks, such as `web.1`.
     pub struct DrainProgress {
-        /// The time until the drain stops what is left. Absent if the node is not drained.
+        /// The time until the drain stops the remaining tasks. Absent if the node is not drained.
         milliseconds_left: Option<u64>,
-        /// The node can't report the end of its tasks.
+        /// The node is down, so it can't report that its tasks have ended.
         is_node_down: bool,
         /// The tasks that serve on the node, and its running jobs.
         running: Vec<String>,
@@ -62,7 +64,7 @@ objects! {
         stopping: Vec<String>,
         /// The node's tasks that have not ended after SIGKILL.
         unkillable: Vec<String>,
-        /// The replacements that are on their way. They are listed once nothing is `Running`.
+        /// The replacement tasks that are starting. They are listed only once `Running` is empty.
         starting: Vec<String>,
         /// The replacements that have found no node, or have crashed.
         failing: Vec<String>,
@@ -83,6 +85,6 @@ objects! {
         machine: String,
     }
 
-    /// What the user should know about a change.
+    /// Warnings for the user about a change.
     pub struct Warnings { warnings: Vec<String> }
 }

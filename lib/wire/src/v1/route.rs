@@ -13,7 +13,8 @@ pub const ROUTES: Endpoint<Vec<RouteStatus>, RoutesQuery> =
 pub const PLAN_LABEL_ROUTES: Endpoint<LabelPlan, (), ClusterSettings> = Endpoint::new(
     Method::Post,
     "/routes/traefik/plan",
-    "Lists what Traefik's labels would open and keep closed with these settings of the cluster. It changes nothing.",
+    "Lists the routes that Traefik's labels would open or keep closed under these cluster \
+     settings. Nothing is changed.",
 );
 
 /// The routes that Traefik's labels would produce.
@@ -21,15 +22,15 @@ pub const PLAN_LABEL_ROUTES: Endpoint<LabelPlan, (), ClusterSettings> = Endpoint
 #[serde(rename_all = "PascalCase")]
 pub struct LabelPlan {
     pub routes: Vec<LabelRoute>,
-    /// What the user should know before accepting the routes.
+    /// Warnings to read before accepting the routes.
     pub warnings: Vec<String>,
 }
 
-/// What becomes of one alternative of a router's rule.
+/// The route that results from one alternative in a Traefik router's rule.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LabelRoute {
-    /// `HOST[/PATH]`. The host is `*` if the rule names none that a route can have.
+    /// `HOST[/PATH]`. The host is `*` if the rule names no host that is valid for a route.
     pub name: String,
     /// The service whose labels define the router, or the config.
     pub source: String,
@@ -59,8 +60,8 @@ pub struct RouteStatus {
     pub service_name: String,
     /// Traefik's labels made the route.
     pub from_labels: bool,
-    /// The route refuses every request, because a router of those labels keeps them from
-    /// `ServiceName`.
+    /// The route rejects every request, because a Traefik router in those labels keeps these
+    /// requests from reaching `ServiceName`.
     #[serde(default)]
     pub closed: bool,
     /// The number of basic authentication users that those labels define.
@@ -72,11 +73,11 @@ pub struct RouteStatus {
     pub backends: Vec<RouteBackend>,
     /// The requests that the proxies have answered.
     pub requests: u64,
-    /// Those of them with a status of 5xx.
+    /// The number of those requests that got a 5xx status.
     pub errors: u64,
     /// The rate of the last few seconds, rounded up.
     pub requests_per_second: u64,
-    /// Sentences on what keeps the route from working.
+    /// The problems that keep the route from working, as sentences.
     pub problems: Vec<String>,
     #[serde(default)]
     pub state: RouteState,

@@ -12,8 +12,8 @@ pub const ROUTE_TRAFFIC: Endpoint<RouteTraffic, TrafficQuery> = Endpoint::new(
     "Reads the requests, errors and latency of each route and version, for up to a day.",
 );
 
-/// Whose requests are wanted, and when. Routes and services that were removed are still found by
-/// their names.
+/// Selects the requests by route, service and time span. Routes and services that were removed can
+/// still be selected by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TrafficQuery {
@@ -30,7 +30,7 @@ pub struct TrafficQuery {
     pub points: Option<u32>,
 }
 
-/// The requests that all ingress nodes have had.
+/// The request statistics of all ingress nodes together.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RouteTraffic {
@@ -58,8 +58,8 @@ pub struct TrafficSeries {
     /// logins.
     pub version: Option<u64>,
     pub total: TrafficTotal,
-    /// The requests of the whole time span by their durations, from the shortest. Unlike
-    /// percentiles, these can be added up over several series.
+    /// A histogram of the request durations over the whole time span, shortest first. Unlike
+    /// percentiles, histograms can be added up across several series.
     #[serde(default)]
     pub durations: Vec<DurationBucket>,
     pub requests: Vec<u64>,
@@ -68,7 +68,8 @@ pub struct TrafficSeries {
     /// An estimate of the requests whose client left after more than 2.5 s without an answer.
     #[serde(default)]
     pub unanswered: Vec<u64>,
-    /// As in `Total`. It is null for a step without requests.
+    /// The 95th percentile for each step, defined as in `Total`. It is null for a step without
+    /// requests.
     pub p95_ms: Vec<Option<u64>>,
 }
 
@@ -76,7 +77,7 @@ pub struct TrafficSeries {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct DurationBucket {
-    /// The end of the bucket, or the longest time of a request if that is less.
+    /// The upper bound of the bucket, or the longest request duration if that is less.
     pub max_ms: u64,
     pub requests: u64,
 }
@@ -95,11 +96,10 @@ pub struct TrafficTotal {
     pub abandoned: u64,
     /// The mean time in microseconds.
     pub mean_us: u64,
-    /// Half of the requests took at most so many milliseconds. This is the end of a bucket of a
-    /// histogram.
+    /// The median request duration in milliseconds, given as the upper bound of a histogram bucket.
     pub p50_ms: u64,
-    /// The same for 95 % of the requests.
+    /// The 95th percentile of the request duration in milliseconds.
     pub p95_ms: u64,
-    /// The same for 99 % of the requests.
+    /// The 99th percentile of the request duration in milliseconds.
     pub p99_ms: u64,
 }

@@ -47,7 +47,8 @@ pub const TUNNEL: Endpoint<(), TunnelQuery> = Endpoint::new(
     ("Upgrade", "Must be `tcp`."),
     (
         "Shoal-Purpose",
-        "`exec`, `attach`, `copy-in` or `copy-out`. The tunnel serves nothing else. The default is all for root, and `exec` for a user.",
+        "`exec`, `attach`, `copy-in` or `copy-out`. The tunnel is limited to this purpose. By \
+         default, root gets all purposes and a user gets `exec`.",
     ),
 ]);
 
@@ -57,7 +58,7 @@ pub const TUNNEL: Endpoint<(), TunnelQuery> = Endpoint::new(
 pub struct Explanation {
     /// One line about the service, followed by the state of an unfinished update.
     pub summary: String,
-    /// Only the tasks that are not where they should be, or have crashed lately.
+    /// Only the tasks that are not in their desired state, or have crashed recently.
     pub tasks: Vec<TaskExplanation>,
 }
 
@@ -94,8 +95,8 @@ pub struct NodeRefusals {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SpecVersion {
-    /// Counts from 1. A service of a stack has the stack's numbers, so they have gaps, and one
-    /// comes again after a rollback of the service.
+    /// The version number, starting at 1. A service in a stack uses the stack's version numbers, so
+    /// there may be gaps, and a number repeats after a rollback of the service.
     pub version: u64,
     pub created_at: String,
     /// Who made this version: the name of a login, or `USER@NODE`. Null if the cluster did, as in
@@ -177,7 +178,7 @@ pub struct Run {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NewRun {
-    /// The run's number. Null if so many runs have followed that it is no longer kept.
+    /// The run's number. Null if the run has already been dropped from the history by later runs.
     pub run: Option<u64>,
 }
 

@@ -64,7 +64,8 @@ pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
 pub const BASIS: Endpoint<StackBasis> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/basis",
-    "Returns what a client has to know before it converts the files of a stack. The stack need not exist.",
+    "Returns the information that a client needs to convert the files of a stack. The stack need \
+     not exist.",
 );
 pub const PROBE_ROUTES: Endpoint<Vec<RouteProbe>> = Endpoint::new(
     Method::Get,
@@ -75,19 +76,20 @@ pub const PROBE_ROUTES: Endpoint<Vec<RouteProbe>> = Endpoint::new(
 pub const PREVIEWS: Endpoint<Vec<Preview>> = Endpoint::new(
     Method::Get,
     "/previews",
-    "Lists the stacks that expire, also those that have no services any more.",
+    "Lists the stacks that expire, including those that no longer have services.",
 );
 pub const LOCKED_STACKS: Endpoint<Vec<LockedStack>> = Endpoint::new(
     Method::Get,
     "/locked-stacks",
-    "Lists the stacks that only admins can change or enter, among those in which the caller is a deployer or an admin.",
+    "Lists the locked stacks, which only admins can change or enter. Only stacks in which the \
+     caller is a deployer or an admin are included.",
 );
 pub const WATCH_STACK: Endpoint<Lines<StackUpdate>> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/watch",
-    "Streams the status of a stack after each change, and about once a second. It ends when the \
-     deployment has ended and its images have their second copies, or when this manager can't \
-     continue.",
+    "Streams the status of a stack after each change, and about once a second. The stream ends \
+     when the deployment has ended and its images have been copied to a second node, or when this \
+     manager can't continue.",
 );
 pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
     Method::Get,
@@ -97,12 +99,13 @@ pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
 pub const BUILD_LOG: Endpoint<BuildLog, ContentQuery> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/build-log",
-    "Returns the end of the logs of the builds of a version.",
+    "Returns the end of the build logs of a stack version.",
 );
 pub const FORGET: Endpoint<(), ForgetQuery> = Endpoint::new(
     Method::Delete,
     "/stacks/{name}",
-    "Stops a stack's deployment and forgets its versions. Without `ordered`, its services and other objects stay.",
+    "Stops a stack's deployment and deletes its version history. Without `ordered`, its services \
+     and other objects are kept.",
 );
 
 words! {
@@ -110,7 +113,8 @@ words! {
     /// `docker stack deploy` or of `docker compose up`.
     pub enum Dialect { Swarm = "swarm", Compose = "compose" }
 
-    /// What a service of `depends_on` has to reach before its dependant is released.
+    /// The state that a service in `depends_on` must reach before the dependent service is
+    /// released.
     pub enum DependencyCondition {
         Started = "service_started",
         Healthy = "service_healthy",
@@ -162,14 +166,15 @@ objects! {
     /// `com.docker.stack.namespace`.
     pub struct DeployRequest {
         /// The stack's newest `DeploymentID` when the caller began, or empty if it had none. If
-        /// another deployment was committed since, this one is refused with status 409.
+        /// another deployment has been committed since then, this request is rejected with status
+        /// 409.
         follows: String,
         /// The resolved Compose file without the data of secrets. It is kept, and not interpreted.
         file: String,
         networks: Vec<StackNetwork>,
         secrets: Vec<StackSecret>,
         configs: Vec<StackSecret>,
-        /// Each must come after those that it depends on.
+        /// The services. Each must be listed after the services that it depends on.
         services: Vec<StackService>,
         /// The names of services that pruning leaves alone.
         disabled: Vec<String>,
@@ -185,14 +190,15 @@ objects! {
         build_log: String,
         /// The compatibility mode in which the file was read. A stack never goes back to `swarm`.
         dialect: Dialect,
-        /// New volumes get the backups that their repositories have under their names: the newest,
-        /// or the snapshots whose ids are listed. Without this or `IgnoreExistingData`, such
-        /// backups refuse the version with the code `choice_needed`.
+        /// Restore new volumes from the backups that their repositories have under the same names:
+        /// the newest backups, or the snapshots whose ids are listed. If such backups exist and
+        /// neither this nor `IgnoreExistingData` is set, the version is rejected with the code
+        /// `choice_needed`.
         restore: Option<Vec<String>>,
         /// Without it, the stored variables stay as they are.
         variables: Option<TakenVariables>,
         /// The losses that the user accepts. If this is given, even as an empty list, a version
-        /// with another loss is not committed, and the answer has `Losses`.
+        /// that causes any other loss is not committed, and the response lists those in `Losses`.
         accepted_losses: Option<Vec<Loss>>,
     }
 
@@ -201,7 +207,7 @@ objects! {
         /// Nothing changes unless this is the stack's newest deployment.
         #[serde(rename = "DeploymentID")]
         deployment_id: String,
-        /// The first 1,000 characters are kept.
+        /// The reason for the failure. The first 1,000 characters are kept.
         reason: String,
     }
 
@@ -233,16 +239,16 @@ objects! {
         has_task: bool,
     }
 
-    /// What the next version of a stack builds on.
+    /// The existing state of a stack that its next version is based on.
     pub struct StackBasis {
         /// The compatibility mode for a file that does not specify one.
         dialect: Dialect,
-        /// It has services, and none of them asks for one node for the whole stack.
+        /// The stack has services, and none of them requests that the whole stack run on one node.
         spread: bool,
-        /// The volumes of which the user has said that several tasks may write them.
+        /// The volumes that the user has declared writable by several tasks.
         many_writers: Vec<String>,
-        /// The volumes and images that paths of the project have become, the most recently used
-        /// first.
+        /// The volumes and images that were created from paths in the project, the most recently
+        /// used first.
         path_sources: Vec<String>,
     }
 
@@ -252,16 +258,16 @@ objects! {
         image: String,
     }
 
-    /// Where a version came from. A text that is not known is empty. Events and alerts show all of
-    /// it.
+    /// The origin of a version. Unknown fields are empty strings. Events and alerts show all of
+    /// these fields.
     pub struct Release {
         /// The whole id of the commit.
         commit: String,
-        /// The first 100 bytes are kept.
+        /// The name of the branch. The first 100 bytes are kept.
         branch: String,
         /// Whether the working tree differed from the commit.
         dirty: bool,
-        /// The first 200 bytes of its first line are kept.
+        /// The commit message. The first 200 bytes of its first line are kept.
         message: String,
     } omitempty {
         /// Source hashes, by which a client recognises that an image was built from the sources
@@ -269,23 +275,24 @@ objects! {
         stamps: Vec<String>,
     }
 
-    /// What is kept of the builds of a version.
+    /// The stored build log of a version.
     pub struct BuildLog {
         /// Empty if nothing was built for the version.
         text: String,
     }
 
-    /// A return to an earlier version.
+    /// A request to roll back to an earlier version.
     pub struct RollbackRequest {
         /// The default is the last earlier version that completed.
         to: Option<u64>,
         options: DeployOptions,
     }
     omitempty {
-        /// Secrets get the data of that version back. Otherwise they keep their current data.
+        /// Also restore the data that the secrets had in that version. Otherwise they keep their
+        /// current data.
         restore_secrets: bool,
-        /// The services with data that are rolled back too. Without `To`, naming one that the last
-        /// rollback has left out returns to the same version again.
+        /// The services with data to roll back too. Without `To`, naming a service that the last
+        /// rollback skipped repeats the rollback to the same version.
         include: Vec<String>,
     }
 
@@ -295,7 +302,7 @@ objects! {
         plan: bool,
         /// Remove the services, secrets and configs that the version no longer has.
         prune: bool,
-        /// `service_started` holds as soon as the other service has its new spec.
+        /// Treat `service_started` as satisfied as soon as the dependency has its new spec.
         eager: bool,
         /// The deployment fails if it has not ended after this long.
         timeout_ms: Option<u64>,
@@ -315,9 +322,10 @@ objects! {
     /// A network that services of the stack use.
     pub struct StackNetwork {
         name: String,
-        /// Such as `compose.yaml:7`. It begins the errors and warnings about the object.
+        /// The object's location in the Compose file, such as `compose.yaml:7`. Errors and warnings
+        /// about the object begin with it.
         place: String,
-        /// Null for an external one.
+        /// Null for an external network.
         #[schemars(with = "Option<DockerObject>")]
         spec: Option<NetworkCreate>,
     }
@@ -326,7 +334,8 @@ objects! {
     pub struct StackSecret {
         name: String,
         place: String,
-        /// Null for an external one. Without `Data`, it must exist, and keeps the data that it has.
+        /// Null for an external secret or config. If the spec has no `Data`, the object must
+        /// already exist, and keeps its data.
         #[schemars(with = "Option<DockerObject>")]
         spec: Option<SecretSpec>,
     }
@@ -363,9 +372,9 @@ objects! {
         version: u64,
         #[serde(rename = "DeploymentID")]
         deployment_id: String,
-        /// The version that this is a rollback to.
+        /// For a rollback: the version that it restores.
         restores: Option<u64>,
-        /// Among them are the secrets that a rollback can't restore.
+        /// Warnings, including those about secrets that a rollback can't restore.
         warnings: Vec<String>,
         changes: Vec<ObjectChange>,
         /// Only for a plan.
@@ -376,15 +385,16 @@ objects! {
     omitempty {
         /// When a preview is removed after this deployment, in RFC 3339.
         expires_at: Option<String>,
-        /// When it would be removed without this deployment.
+        /// When the preview would have been removed without this deployment.
         earlier_expires_at: Option<String>,
         /// One sentence for each group of services that share a node, with the reason.
         together: Vec<String>,
-        /// One sentence for each new volume that gets a backup.
+        /// One sentence for each new volume that is restored from a backup.
         restored_volumes: Vec<String>,
         /// The losses that `AcceptedLosses` lacks. If there are any, nothing was committed.
         losses: Vec<Loss>,
-        /// The services of the stack that the version neither has nor prunes.
+        /// The stack's existing services that the version does not declare, and that are not
+        /// pruned.
         orphans: Vec<String>,
         /// The services that a rollback would change or prune if `Include` named them.
         spared: Vec<SparedService>,
@@ -413,7 +423,7 @@ objects! {
         removing: bool,
     }
 
-    /// A stack to which an admin has given more than a deployer may set.
+    /// A stack in which an admin has used settings that a deployer is not allowed to use.
     pub struct LockedStack {
         name: String,
         /// The first setting that a deployer may not make.
@@ -426,8 +436,8 @@ objects! {
         kind: String,
         name: String,
         action: ChangeAction,
-        /// Whether a new version replaces the file in running tasks, and the signal that they then
-        /// get.
+        /// Whether a new version replaces the file in running tasks. `Signal` is the signal that
+        /// they then receive.
         in_place: bool,
         signal: Option<String>,
     }
@@ -459,17 +469,17 @@ objects! {
     /// One line of the watch of a stack.
     pub struct StackUpdate {
         status: StackStatus,
-        /// By the names of the services that exist and were released.
+        /// The notes for each service that exists and was released, by service name.
         notes: BTreeMap<String, ServiceNotes>,
     }
 
-    /// What other routes say about a service of a deployment, so that a client need not ask for
-    /// each.
+    /// Details from other endpoints about a service in a deployment, included so that a client need
+    /// not request them separately.
     pub struct ServiceNotes {
-        /// Why it has not converged. One line in each second has it, from two seconds after the
-        /// release.
+        /// Why the service has not converged. It is included in one line per second, starting two
+        /// seconds after the service's release.
         explanation: Option<Explanation>,
-        /// Those of its progress, from the moment at which it has converged or failed.
+        /// The warnings from the service's progress, included once it has converged or failed.
         warnings: Vec<String>,
         /// Only in the stage `converged`.
         second_copy: Option<SecondCopy>,
@@ -477,7 +487,7 @@ objects! {
 
     /// The canary of a stack.
     pub struct StackCanary {
-        /// Its share of the requests.
+        /// The percentage of requests that the canary receives.
         percent: u8,
         /// Whether it has become ready, and only waits for a decision.
         ready: bool,
@@ -486,7 +496,7 @@ objects! {
     /// The status of a service: which version it runs now.
     pub struct ServiceStanding {
         runs: RunningVersion,
-        /// Why, in words for the user. It may be empty.
+        /// Why the service runs that version, in words for the user. It may be empty.
         note: String,
     }
 
@@ -504,9 +514,9 @@ objects! {
         /// Whether its deployment was rolled back, or is being rolled back while the state is
         /// `releasing`.
         rolled_back: bool,
-        /// The version that it is a rollback to.
+        /// For a rollback: the version that it restores.
         restores: Option<u64>,
-        /// A rollback has that of the version that it restores.
+        /// The origin of the version. A rollback copies it from the version that it restores.
         release: Release,
     }
     omitempty {
@@ -525,7 +535,7 @@ objects! {
         stage: Stage,
         /// One line, such as `waiting for shop_db`, or why it failed or was skipped.
         status: String,
-        /// The services that it waits for, or the data of a new volume.
+        /// The services that this service is waiting for, or the data of a new volume.
         waits_for: Vec<String>,
         /// Only in the stages `released` and `failed`.
         progress: Option<Progress>,
@@ -539,7 +549,7 @@ objects! {
         became_job: bool,
     }
 
-    /// What a version declares.
+    /// The content of one version of a stack.
     pub struct StackContent {
         file: String,
         /// The image of each service, with its digest if it was pinned.
@@ -560,7 +570,8 @@ objects! {
 }
 
 impl StackBasis {
-    /// That of a stack which does not exist yet, for a conversion that asks no cluster.
+    /// Returns the basis of a stack that does not exist yet, for converting a file without
+    /// contacting a cluster.
     pub fn of_new_stack() -> Self {
         Self { dialect: Dialect::Compose, ..Self::default() }
     }

@@ -1,4 +1,4 @@
-//! What is wrong, in one list. See docs/reference/conditions.md.
+//! The list of all current problems (conditions). See docs/reference/conditions.md.
 
 use super::endpoint::{Endpoint, Lines, Method};
 use crate::define::with_schema::{objects, words};
@@ -24,7 +24,7 @@ words! {
         Cluster = "cluster",
     }
 
-    /// How much a condition matters. A `notice` is worth knowing, but probably meant.
+    /// The severity of a condition. A `notice` is worth knowing about, but is probably intentional.
     pub enum Severity {
         Notice = "notice",
         Warning = "warning",
@@ -40,7 +40,8 @@ words! {
         Critical = "critical",
     }
 
-    /// The kind of object that a condition is about. `engine` is the machine that was asked.
+    /// The kind of object that a condition is about. `engine` is the machine that received the
+    /// request.
     pub enum SubjectKind {
         Cluster = "cluster",
         Node = "node",
@@ -97,9 +98,9 @@ objects! {
         containers: Count,
     }
 
-    /// The conditions that have one cause, each by its `Key`.
+    /// A group of conditions that have the same cause. Each is referenced by its `Key`.
     pub struct Problem {
-        /// That of its most severe condition.
+        /// The severity of the problem's most severe condition.
         severity: Severity,
         /// The condition that reports the cause, or else the most important effect.
         cause: String,
@@ -115,9 +116,9 @@ objects! {
         total: u64,
     }
 
-    /// Something that is wrong now.
+    /// A problem that currently exists in the cluster or on a machine.
     pub struct Condition {
-        /// The same text whenever this subject has this kind, such as `node_down/ID`.
+        /// A stable identifier for this kind of condition on this subject, such as `node_down/ID`.
         key: String,
         /// A word such as `node_down` or `crash_loop`. Later versions may add kinds.
         kind: String,
@@ -132,7 +133,7 @@ objects! {
         quote: String,
         /// The impact on users and on data, in whole sentences. It names no object.
         meaning: String,
-        /// The command that helps.
+        /// A command that helps to resolve the condition.
         command: String,
     }
     omitempty {
@@ -167,7 +168,7 @@ objects! {
 }
 
 impl StatusHealth {
-    /// The overall health for the conditions of a status, which may be stale.
+    /// Returns the overall health for `conditions`. `is_stale` means that they may be out of date.
     pub fn of(conditions: &[Condition], is_stale: bool) -> Self {
         match conditions.iter().map(|condition| condition.severity).max() {
             Some(Severity::Critical) => Self::Critical,

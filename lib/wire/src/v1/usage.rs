@@ -11,7 +11,7 @@ pub const USAGE: Endpoint<Vec<NodeUsage>> = Endpoint::new(
     "Reads the counters of every node and of its running containers.",
 );
 
-/// One node's reading, or the reason why it gave none.
+/// One node's usage counters, or the reason why it did not report any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeUsage {
@@ -59,9 +59,9 @@ pub struct ContainerUsage {
     /// The memory in use, not counting the inactive file cache.
     pub memory_bytes: u64,
     pub memory_limit_bytes: u64,
-    /// Received and sent.
+    /// The network bytes received and sent, in that order.
     pub net_bytes: [u64; 2],
-    /// Read and written.
+    /// The block I/O bytes read and written, in that order.
     pub block_bytes: [u64; 2],
     #[serde(rename = "PIDs")]
     pub pids: u64,

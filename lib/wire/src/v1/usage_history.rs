@@ -10,16 +10,17 @@ use serde::{Deserialize, Serialize};
 pub const USAGE_HISTORY: Endpoint<UsageHistory, UsageQuery> = Endpoint::new(
     Method::Get,
     "/usage/history",
-    "Reads what the cluster, a node, a stack, a service, a task or a container has used, for up to a day.",
+    "Reads up to a day of resource usage history for the cluster, a node, a stack, a service, a \
+     task or a container.",
 );
 
-/// Whose usage is wanted, and when. At most one of `stack`, `service`, `task` and `container` may
-/// be given. With none of them, the answer is about machines.
+/// Selects the usage to report, and the time span. At most one of `stack`, `service`, `task` and
+/// `container` may be given. If none is, the response covers whole machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UsageQuery {
-    /// Asks only this node: a name, an id, or `self`, which also works on a worker and outside of a
-    /// cluster.
+    /// Query only this node: a name, an id, or `self`, which also works on a worker and outside of
+    /// a cluster.
     pub node: Option<String>,
     pub stack: Option<String>,
     /// A name, or at least 12 characters of an id. A service that was removed is found by its name.
@@ -44,19 +45,19 @@ pub struct UsageHistory {
     /// The end of each step in seconds since 1970, oldest first.
     pub times: Vec<u64>,
     pub step_seconds: u32,
-    /// All that was asked for together. For the cluster or a node, that is the whole of the
-    /// machines.
+    /// The sum of everything that the query selects. For the cluster or a node, this is the usage
+    /// of the whole machines.
     pub total: UsageSeries,
-    /// The nodes of the cluster; the services and other containers of a node; the services of a
-    /// stack; the replicas of a service. They are sorted by name. Of more than 32, the largest are
-    /// kept, but every node is.
+    /// The breakdown of the total, sorted by name: by node for the cluster, by service and other
+    /// container for a node, by service for a stack, and by replica for a service. If there are
+    /// more than 32 parts, only the largest are kept, but nodes are never omitted.
     pub parts: Vec<UsageSeries>,
     /// The unreachable nodes, whose data is missing.
     pub silent_nodes: Vec<UsageGap>,
 }
 
-/// Rates are the mean of a step, and amounts its peak. An entry is `null` if nothing ran or nothing
-/// was recorded.
+/// A time series of usage. Each entry is the step's mean for a rate, and the step's peak for an
+/// amount. An entry is `null` if nothing ran or nothing was recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UsageSeries {
@@ -75,7 +76,7 @@ pub struct UsageSeries {
     pub written_bytes_per_second: Vec<Option<u64>>,
     /// The space in use on the file system of a machine's data root. It is zero for containers.
     pub disk_bytes: Vec<Option<u64>>,
-    /// That space and the free space together.
+    /// The used and the free disk space together.
     pub disk_total_bytes: Vec<Option<u64>>,
 }
 

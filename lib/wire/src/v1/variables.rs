@@ -22,7 +22,8 @@ pub const COMPARE_SECRETS: Endpoint<Vec<String>, (), SecretFingerprints> = Endpo
 );
 
 words! {
-    /// `pending`: the next deployment applies the value. `unused`: no service and no secret has it.
+    /// The state of a stored variable. `pending`: the next deployment applies the value. `unused`:
+    /// no service or secret uses it.
     pub enum VariableState { Deployed = "deployed", Pending = "pending", Unused = "unused" }
 }
 
@@ -61,7 +62,8 @@ objects! {
         state: VariableState,
     }
     omitempty {
-        /// No admin has set the value, so a version that takes it has only a deployer's rights.
+        /// The value was not set by an admin, so a version that uses it has only a deployer's
+        /// rights.
         by_deployer: bool,
     }
 
@@ -70,27 +72,32 @@ objects! {
     pub struct Filling {
         /// The name of its service. Empty for a text outside of the services.
         service: String,
-        /// The keys that lead to it from the service, or else from the top of the file.
+        /// The path of keys to the string, starting at its service, or else at the top of the file.
         path: Vec<String>,
         pieces: Vec<TextPiece>,
     }
 
-    /// A part of a text: the value of one variable, or what the file has between two of them.
+    /// A part of an interpolated string: the value of one variable, or the literal text between two
+    /// variables.
     #[derive(Eq, PartialOrd, Ord)]
     pub struct TextPiece { text: String }
     omitempty {
         variable: Option<VariableKey>,
-        /// The variable's name in the version's template, which tells two of one name apart.
+        /// The variable's name in the version's template. It distinguishes two variables that have
+        /// the same name.
         placeholder: String,
-        /// The value is the stored one, and neither the environment's nor that of a file in git.
+        /// The value comes from the cluster's stored variables, and not from the environment or a
+        /// file in git.
         stored: bool,
     }
 
-    /// A part of a secret's data: the place of one variable, or the text between two of them.
+    /// A part of a secret's data: a reference to one variable, or the literal text between two
+    /// variables.
     pub struct SecretPiece {
         text: String,
         variable: Option<VariableKey>,
-        /// How many of the next pieces are the variable's default, which a value replaces.
+        /// The number of following pieces that make up the variable's default. They are replaced if
+        /// the variable has a value.
         default_pieces: u32,
         /// The file uses the variable outside of its secrets too.
         shared: bool,
@@ -98,8 +105,9 @@ objects! {
 
     /// The variables that a version has used.
     pub struct TakenVariables {
-        /// The `Revision` with which the files were read. A later change refuses a version that
-        /// stores something, unless a deployer has made it and an admin deploys.
+        /// The `Revision` of the stored variables when the files were read. If they have changed
+        /// since, a version that stores variables is rejected, unless a deployer made the change
+        /// and an admin is deploying.
         revision: u64,
         /// The variables to store.
         values: Vec<TakenVariable>,
@@ -110,7 +118,7 @@ objects! {
         secrets: BTreeMap<String, Vec<SecretPiece>>,
         /// The names of the variables that were left blank.
         blank: Vec<String>,
-        /// The values that the version has from the cluster.
+        /// The stored values that the version uses.
         used: Vec<TakenVariable>,
         fillings: Vec<Filling>,
         /// The resolved file with placeholders in place of the values. Empty if it has none.
@@ -124,16 +132,17 @@ objects! {
         value: Option<String>,
     }
 
-    /// The variables to set and to remove, all of them or none.
+    /// The variables to set and to remove, in one atomic change.
     pub struct VariableEdit {
         /// The values by their names.
         set: BTreeMap<String, String>,
         remove: Vec<String>,
-        /// Only in this env file. Null: wherever the stack has each name.
+        /// Change the variables only in this env file. If null, each is changed wherever the stack
+        /// has that name.
         file: Option<String>,
     }
 
-    /// What the user should know about an edit.
+    /// Notes for the user about an edit of variables.
     pub struct VariableNotes { notes: Vec<String> }
 
     /// The body of [`COMPARE_SECRETS`].
@@ -144,7 +153,7 @@ objects! {
 }
 
 impl VariableKey {
-    /// The file as users know it.
+    /// Returns the file name to show to users: the path of the env file, or else `.env`.
     pub fn shown_file(&self) -> &str {
         if self.file.is_empty() { ".env" } else { &self.file }
     }

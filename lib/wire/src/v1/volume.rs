@@ -1,4 +1,5 @@
-//! The volumes of the cluster: where their data is, its backups and copies, and what replaces it.
+//! The volumes of the cluster: the location of their data, their backups and standby copies, and
+//! the operations that replace their data.
 //!
 //! In a path, `{name}` is a volume's id, its name, or `NAME@NODE`.
 
@@ -20,14 +21,14 @@ pub const INSPECT: Endpoint<Volume> = Endpoint::new(
 pub const REMOVE: Endpoint = Endpoint::new(
     Method::Delete,
     "/volumes/{name}",
-    "Makes the managers forget a volume that no task uses. Its data stays on its node.",
+    "Removes the managers' record of a volume that no task uses. Its data stays on its node.",
 );
 pub const RESTORE_NEW: Endpoint<(), (), NewVolume> =
     Endpoint::new(Method::Post, "/volumes", "Starts creating a new volume from a backup.");
 pub const SET_POLICY: Endpoint<(), (), PolicyChange> = Endpoint::new(
     Method::Put,
     "/volumes/{name}/policy",
-    "Replaces a volume's settings for backups and copies.",
+    "Replaces a volume's settings for backups and standby copies.",
 );
 pub const START: Endpoint<(), (), NewOperation> = Endpoint::new(
     Method::Post,
@@ -55,8 +56,8 @@ pub const SET_ASIDE: Endpoint<Vec<SetAsideData>> = Endpoint::new(
 pub const DECLARE_OFF: Endpoint = Endpoint::new(
     Method::Post,
     "/nodes/{name}/declare-off",
-    "Declares that an unreachable node is switched off, so that its fenced tasks are replaced at \
-     once, and after a recovery no volume waits for its generation markers.",
+    "Declares that an unreachable node is powered off. Its fenced tasks are then replaced at \
+     once, and after a recovery no volume waits for that node's generation markers.",
 );
 pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
     Method::Post,
@@ -108,12 +109,13 @@ pub struct Volume {
     pub options: BTreeMap<String, String>,
     /// The slots whose tasks run only where this volume is.
     pub bound_slots: Vec<Slot>,
-    /// The slots of present services that mount it, as `db.1`. A service that is not bound to it
-    /// has no slot.
+    /// The slots of existing services that mount the volume, such as `db.1`. A service that is not
+    /// bound to the volume is listed without a slot.
     pub used_by: Vec<String>,
     /// The node has reported that the volume's directory exists.
     pub materialized: bool,
-    /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
+    /// The volume has no data yet, so no task may mount it. It stays in this state after a failed
+    /// restore.
     pub awaits_data: bool,
     /// The volume has conflicting data. Either the cluster was recovered, and a disk may have newer
     /// data than the cluster has on record, or the primary node was reverted to a snapshot, and a
@@ -123,7 +125,7 @@ pub struct Volume {
     /// The data is on storage that all nodes reach, and this object represents one node's access to
     /// it.
     pub shared: bool,
-    /// Why the volume is not as its policy or its operation asks, and what would help.
+    /// Why the volume does not match its policy or its operation, and how to fix that.
     pub problem: Option<String>,
     pub layout: Layout,
     /// The disk space that the data took when it was last measured.
@@ -132,7 +134,7 @@ pub struct Volume {
     pub copies: Vec<StandbyCopy>,
     /// The leader would fail over automatically if the primary node were lost now.
     pub failover_armed: bool,
-    /// Why it would not, although the policy asks for that.
+    /// Why the leader would not fail over automatically, although the policy requests it.
     #[serde(default)]
     pub failover_obstacle: Option<String>,
     /// The time of the last failover, until somebody has acknowledged it.
@@ -164,8 +166,8 @@ pub struct Volume {
     /// consistency group.
     #[serde(default)]
     pub together: Vec<String>,
-    /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its
-    /// size needs.
+    /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to the
+    /// configured size.
     #[serde(default)]
     pub shortages: Vec<String>,
     /// The stack that it belongs to.
@@ -197,8 +199,8 @@ pub enum Layout {
     Btrfs,
 }
 
-/// What replaces a volume's data. A `conversion` to another layout is started automatically by the
-/// leader.
+/// The kind of operation that replaces a volume's data. A `conversion` to another layout is started
+/// automatically by the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationKind {
@@ -238,7 +240,7 @@ objects! {
         node: String,
         /// Everything that was written before this time is in the copy. Null until it is complete.
         as_of: Option<String>,
-        /// How long ago that was, by this manager's clock.
+        /// The time elapsed since `AsOf`, by this manager's clock.
         age_ms: Option<u64>,
         /// Why the copy is not being updated.
         problem: Option<String>,
@@ -261,8 +263,8 @@ objects! {
         pause_ms: u64,
         /// A problem that did not affect the backup's validity.
         warning: Option<String>,
-        /// Why it is not crash-consistent with the backups of the other volumes of its tasks,
-        /// although their settings allow that.
+        /// Why this backup is not crash-consistent with the backups of the other volumes of the
+        /// same tasks, although their settings allow that.
         split: Option<String>,
         /// The repository has refused to delete a file, so old backups stay in it.
         append_only: bool,
@@ -276,14 +278,15 @@ objects! {
         last: Option<FinishedCheck>,
         /// A later check that failed without a result.
         failed: Option<FailedBackup>,
-        /// The backups that the cluster has made and not removed, and that are gone, in words.
+        /// A description of the backups that are missing from the repository, although the cluster
+        /// made them and did not remove them.
         missing: Option<String>,
         /// The backups that the backup catalog does not list, in words.
         unknown: Option<String>,
     }
 
-    /// A check of a repository. It has looked at all of its structure, and has read one part of its
-    /// data.
+    /// A finished check of a repository. A check verifies the repository's whole structure, and
+    /// reads one part of its data.
     pub struct FinishedCheck {
         #[serde(rename = "ID")]
         id: String,
@@ -291,7 +294,7 @@ objects! {
         /// The number of the part that it has read, from 1.
         part: u16,
         parts: u16,
-        /// What restic says about the damage. Null if it has found none.
+        /// The damage that restic reports. Null if it found none.
         damage: Option<String>,
     }
 
@@ -324,9 +327,9 @@ objects! {
         id: String,
         kind: OperationKind,
         at: String,
-        /// When it began. The operations that one request begins have the same.
+        /// When the operation began. All operations started by one request have the same time.
         started_at: Option<String>,
-        /// For how long no task could have the volume.
+        /// How long the volume was unavailable to tasks.
         stopped_ms: u64,
         /// Why it was aborted. The volume is then unchanged.
         error: Option<String>,
@@ -338,8 +341,8 @@ objects! {
         node_id: String,
         node: String,
         epoch: u64,
-        /// It stays until the user removes it. Otherwise it is deleted once a task has run on the
-        /// new data.
+        /// If true, the data is kept until the user removes it. Otherwise it is deleted once a task
+        /// has run on the new data.
         kept: bool,
         /// The name of the retained volume on that node. Null until the node has created it.
         name: Option<String>,
@@ -353,11 +356,12 @@ objects! {
         node: String,
         /// The name of the local volume.
         name: String,
-        /// The name of the volume whose generation marker it has, if the cluster knows that volume.
+        /// The name of the cluster volume that its generation marker refers to, if the cluster
+        /// knows that volume.
         volume: Option<String>,
         /// The epoch in its generation marker.
         epoch: Option<u64>,
-        /// Its epoch is not older than that of the volume's record.
+        /// The epoch of this data is at least the current epoch of the cluster volume.
         is_newer: bool,
         /// When other data took its place, if the cluster knows that.
         replaced_at: Option<String>,
@@ -408,7 +412,7 @@ objects! {
         node: Option<String>,
         backup: BackupSource,
     } omitempty {
-        /// Accepts that it is restored without the volumes that a task writes together with it.
+        /// Restore the volume even without the other volumes of its consistency group.
         force: bool,
     }
 
@@ -416,8 +420,8 @@ objects! {
     pub struct BackupSource {
         /// The repository.
         from: String,
-        /// The name of the secret with its credentials. The default is the one that the cluster
-        /// knows for it, or `backup`.
+        /// The name of the secret with the repository's credentials. The default is the secret that
+        /// the cluster already uses for that repository, or else `backup`.
         secret: Option<String>,
         /// The name of the volume that was backed up.
         volume: String,
@@ -437,14 +441,15 @@ objects! {
         host: String,
         /// Its status in the cluster's backup catalog.
         standing: BackupStanding,
-        /// It is `unrecorded`, but the cluster counts it as the volume's own, as after an
-        /// acceptance of the repository.
+        /// The backup is `unrecorded`, but the cluster treats it as the volume's own, for example
+        /// after the repository was accepted.
         accepted: bool,
         /// The names of the volumes that a task wrote together with this one.
         with: Vec<String>,
         /// All backups with the same value here were captured together, as a consistency group.
         instant: Option<String>,
-        /// The size of its files. Null unless the cluster has seen it being made.
+        /// The size of the backup's files. Null unless this cluster recorded the backup when it was
+        /// made.
         size_bytes: Option<u64>,
     }
 }
@@ -479,8 +484,8 @@ pub struct NewOperation {
 pub struct BackupsQuery {
     /// The repository. The default is that of `volume`.
     pub from: Option<String>,
-    /// The name of the secret with its credentials. The default is the one that the cluster knows
-    /// for it, or `backup`.
+    /// The name of the secret with the repository's credentials. The default is the secret that the
+    /// cluster already uses for that repository, or else `backup`.
     pub secret: Option<String>,
     /// Only the backups under this volume's name, without those of the cluster's other volumes with
     /// that name.
@@ -494,7 +499,7 @@ pub struct BackupsQuery {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackUpQuery {
-    /// The present retention alone decides which of the earlier backups stay, whatever applied when
-    /// they were made. Only for admins.
+    /// Apply the current retention policy to earlier backups too, regardless of the policy under
+    /// which they were made. Only for admins.
     pub apply_to_earlier: Option<bool>,
 }

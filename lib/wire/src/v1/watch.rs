@@ -42,8 +42,8 @@ pub struct WatchQuery {
     rename_all_fields = "PascalCase"
 )]
 pub enum WatchLine {
-    /// Forget all objects: those that exist follow. This begins a new watch, and one whose position
-    /// is too old.
+    /// The client must discard all its objects; the existing objects follow. It is sent at the
+    /// start of a new watch, and when the position to resume from is too old.
     Reset,
     /// A service with its `ServiceStatus`.
     Service(#[schemars(with = "DockerObject")] Box<Service>),

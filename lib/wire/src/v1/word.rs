@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-/// The word that stands for a variant without fields in JSON, such as `not_found`. Empty for any
-/// other value.
+/// Returns the JSON name of a unit variant, such as `not_found`, or an empty string for any other
+/// value.
 pub fn word(variant: &impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(serde_json::Value::String(word)) => word,

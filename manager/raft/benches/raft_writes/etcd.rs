@@ -1,4 +1,5 @@
-//! Three etcd members, written to by gRPC: HTTP/2 and two protobuf messages, by hand.
+//! A cluster of three etcd members, and a minimal hand-written gRPC client for it: HTTP/2 and two
+//! protobuf messages.
 
 use crate::load::KEYS;
 use anyhow::{Context as _, ensure};
@@ -85,7 +86,7 @@ impl Client {
         Ok(Self(Arc::new(connections)))
     }
 
-    /// Puts a value, as that client.
+    /// Puts a value on behalf of client number `client`.
     pub(crate) async fn put(&self, client: u32, value: String) -> anyhow::Result<()> {
         let key = client % KEYS;
         let mut message = BytesMut::new();
@@ -97,7 +98,7 @@ impl Client {
 }
 
 impl Client {
-    /// Reads a value linearizably, as that client.
+    /// Reads a value linearizably on behalf of client number `client`.
     pub(crate) async fn get(&self, client: u32) -> anyhow::Result<()> {
         let key = client % KEYS;
         let mut message = BytesMut::new();
@@ -145,7 +146,7 @@ async fn call(send: SendRequest<Bytes>, method: &str, message: &[u8]) -> anyhow:
     Ok(bytes.freeze().slice(5..))
 }
 
-/// The member that claims to lead.
+/// Returns the address of the member that reports itself as the leader.
 async fn find_leader() -> Option<SocketAddr> {
     for id in 0..3 {
         let addr = SocketAddr::from(([127, 0, 0, 1], CLIENT_PORT + id));
@@ -176,7 +177,7 @@ fn put_bytes(out: &mut BytesMut, field: u8, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// The number or the bytes of a protobuf field.
+/// Returns the integer value or the bytes of the protobuf field with the number `wanted`.
 fn field(mut message: &[u8], wanted: u64) -> Option<(u64, &[u8])> {
     while !message.is_empty() {
         let key = varint(&mut message)?;

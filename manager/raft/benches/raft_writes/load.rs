@@ -1,4 +1,4 @@
-//! The load: clients that write or read one value after the other, and what they measured.
+//! The load generator: clients that write or read values sequentially, and their measurements.
 
 use std::fmt::Write as _;
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 pub(crate) const VALUE_BYTES: usize = 256;
 /// Keys that clients write over and over.
 pub(crate) const KEYS: u32 = 1_000;
-/// Load before the clock starts.
+/// How long the load runs before the measurement starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The results of one run.
@@ -46,8 +46,8 @@ impl std::fmt::Display for Measured {
     }
 }
 
-/// Runs `clients` of `write(client, value)` for `time`, after a warm-up, and measures the resource
-/// use of the members at `pids`.
+/// Runs `clients` concurrent loops of `write(client, value)` for `time`, after a warm-up, and
+/// measures the resource usage of the member processes `pids`.
 pub(crate) async fn run<F, Fut>(
     clients: u32,
     time: Duration,

@@ -1,5 +1,5 @@
-//! Raft writes per second of three managers, beside three etcd members, by one load generator on
-//! one disk.
+//! Benchmarks the Raft writes per second of three managers against three etcd members, with the
+//! same load generator and the same disk.
 //!
 //! ```text
 //! cargo xtask bench raft writes [SECONDS [ROUNDS]]  ours and etcd in turn, at 1, 64 and
@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Clients in each run.
+/// The number of concurrent clients in each run.
 const CLIENTS: [u32; 3] = [1, 64, 1_000];
 /// Threads that keep the cores busy.
 const SPINNERS: usize = 8;
@@ -91,7 +91,7 @@ async fn writes(directory: &Path, time: Duration, rounds: u64) -> anyhow::Result
     Ok(())
 }
 
-/// Writes per second.
+/// Runs the write load, and returns the writes per second.
 async fn write_to_ours(directory: &Path, clients: u32, time: Duration) -> anyhow::Result<f64> {
     let mut managers = Managers::start(directory).await?;
     managers.client.find_leader().await?;
@@ -105,7 +105,7 @@ async fn write_to_ours(directory: &Path, clients: u32, time: Duration) -> anyhow
     Ok(measured.rate())
 }
 
-/// Writes per second.
+/// Runs the write load, and returns the writes per second.
 async fn write_to_etcd(directory: &Path, clients: u32, time: Duration) -> anyhow::Result<f64> {
     let etcd = etcd::start(directory)?;
     let client = etcd::Client::connect(clients).await?;
@@ -118,7 +118,7 @@ async fn write_to_etcd(directory: &Path, clients: u32, time: Duration) -> anyhow
     Ok(measured.rate())
 }
 
-/// The memory of the member that uses most after the load, in KiB.
+/// Returns the highest memory usage among the members, in KiB.
 fn most(memory_kib: Vec<u64>) -> u64 {
     memory_kib.into_iter().max().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Three managers in processes of their own: the real transport, the real disk, the real store.
+//! Three managers in separate processes, using the real transport, disk and store.
 
 use crate::load::KEYS;
 use anyhow::{Context as _, bail, ensure};
@@ -35,17 +35,17 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// A request from the load generator to a manager.
 #[derive(Serialize, Deserialize)]
 enum Request {
-    /// Found the cluster.
+    /// Bootstrap the cluster.
     Found,
-    /// Add that manager.
+    /// Add the manager with this id.
     Add(u64),
-    /// Make the objects that are written.
+    /// Create the objects that the benchmark writes to.
     Prepare,
     Write(u32, String),
-    /// The term, if you lead.
+    /// Return the current term, if this manager is the leader.
     Term,
     Read(u32),
-    /// How many members answer you.
+    /// Return the number of members that this manager can reach.
     Reachable,
 }
 
@@ -162,7 +162,7 @@ impl Handler {
 }
 
 impl Handler {
-    /// The bytes of the value of that key.
+    /// Returns the size in bytes of the value stored under `key`.
     fn read(&self, key: u32) -> u64 {
         let view = self.store.view();
         view.node(key_id(key)).map_or(0, |node| node.status.message.len() as u64)
@@ -354,8 +354,8 @@ impl Client {
         bail!("nobody took over")
     }
 
-    /// Waits until a leader hears from all three: a cluster of two would meet the next fault
-    /// otherwise.
+    /// Waits until a leader can reach all three members. Otherwise the next fault would be injected
+    /// into a cluster of only two.
     async fn all_reachable(&mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         while started.elapsed() < DEADLINE {
@@ -418,12 +418,12 @@ impl Client {
 pub(crate) struct Sessions(Arc<Vec<Mutex<RpcStream>>>);
 
 impl Sessions {
-    /// Writes a value, as that client.
+    /// Writes a value on behalf of client number `client`.
     pub(crate) async fn write(&self, client: u32, value: String) -> anyhow::Result<()> {
         self.ask(client, &Request::Write(client % KEYS, value)).await
     }
 
-    /// Reads a value, as that client.
+    /// Reads a value on behalf of client number `client`.
     pub(crate) async fn read(&self, client: u32) -> anyhow::Result<()> {
         self.ask(client, &Request::Read(client % KEYS)).await
     }

@@ -1,4 +1,5 @@
-//! Members in one process: real files, streams in memory, links that can be cut.
+//! A test cluster whose members run in one process, with real files, in-memory streams, and links
+//! that a test can cut.
 
 use crate::{Disk, Placement, RaftHandle, RaftKey, RaftOptions, RealDisk, StartError, Timing};
 use async_trait::async_trait;
@@ -76,7 +77,8 @@ impl Wire {
         self.0.lock().members.remove(&addr);
     }
 
-    /// Cuts a member off: open streams go silent, new ones are never answered.
+    /// Partitions a member from the others: its open streams deliver nothing, and new streams are
+    /// never answered.
     pub(super) fn cut(&self, id: u64) {
         let mut state = self.0.lock();
         state.cut.insert(addr(id));
@@ -91,7 +93,8 @@ impl Wire {
         self.0.lock().cut.remove(&addr(id));
     }
 
-    /// A member answers every new stream with an error at once, and its open ones end.
+    /// Makes a member reject every new stream immediately with an error, and closes its open
+    /// streams.
     pub(super) fn refuse(&self, id: u64) {
         let mut state = self.0.lock();
         state.refusing.insert(addr(id));
@@ -100,7 +103,7 @@ impl Wire {
         }
     }
 
-    /// How often a member has asked others for their vote, or whether they would give it.
+    /// Returns the number of vote and pre-vote requests that a member has sent.
     pub(super) fn votes_asked(&self, id: u64) -> u64 {
         let state = self.0.lock();
         state.votes_asked.get(&addr(id)).copied().unwrap_or(0)
@@ -182,7 +185,7 @@ impl Cluster {
         Self { _temporary: Some(temporary), ..Self::in_dir(dir) }
     }
 
-    /// Over a directory that outlives the cluster.
+    /// Creates an empty cluster in a directory that outlives it.
     pub(super) fn in_dir(dir: PathBuf) -> Self {
         Self {
             _temporary: None,
@@ -193,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// Members 1 to `count`, founded by member 1.
+    /// Starts a cluster with members 1 to `count`, bootstrapped by member 1.
     pub(super) async fn of(count: u64) -> Self {
         let mut cluster = Self::empty();
         cluster.start(1).await.unwrap();
@@ -253,7 +256,7 @@ impl Cluster {
         })
         .await?;
         if !handle.is_initialized().await.unwrap_or(true) {
-            // A new member gets the list of managers that a real node has from its join.
+            // Give the new member the list of managers that a real node receives when it joins.
             handle.roster().set_listed(self.members.keys().copied().map(peer).collect());
         }
         self.wire.connect(addr(id), handle.clone());
@@ -300,7 +303,7 @@ impl Cluster {
         found.unwrap()
     }
 
-    /// Writes until some member has taken it.
+    /// Proposes write `number`, and retries until a leader has processed it.
     pub(super) async fn write(&self, number: u64) -> Version {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -316,7 +319,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until member `id` has everything in `numbers`.
+    /// Waits until member `id` has applied all the writes in `numbers`.
     pub(super) async fn has(&self, id: u64, numbers: impl IntoIterator<Item = u64>) {
         let store = self.store(id).clone();
         for number in numbers {
@@ -328,7 +331,7 @@ impl Cluster {
     }
 }
 
-/// The node object that write `number` makes.
+/// Returns the id of the node object that write `number` creates.
 pub(super) fn written_id(number: u64) -> NodeId {
     NodeId::from_bits(u128::from(number) + (1 << 64))
 }
@@ -340,7 +343,7 @@ pub(super) fn create(number: u64) -> StoreAction {
     })))
 }
 
-/// A change of about a megabyte, which the store refuses and the log takes all the same.
+/// Returns a change of about a megabyte. The store rejects it, but it is still appended to the log.
 pub(super) fn bulky() -> StoreAction {
     let mut action = create(1_000_000);
     if let StoreAction::Create(Object::Node(node)) = &mut action {

@@ -76,7 +76,7 @@ async fn minority_leader_refuses_and_says_who_is_missing() {
     let handle = cluster.handle(old);
     let error = handle.propose(vec![create(2)]).await.unwrap_err();
     let ProposeError::NoQuorum { reason, .. } = &error else { panic!("{error}") };
-    assert!(reason.contains("2 of 3 managers do not answer"), "{reason}");
+    assert!(reason.contains("2 of 3 managers do not respond"), "{reason}");
     let error = handle.read_barrier().await.unwrap_err();
     assert!(matches!(error, ProposeError::NoQuorum { .. }), "{error}");
     eventually("the minority leader to step down", || !handle.leadership().borrow().is_leader())
@@ -103,12 +103,14 @@ async fn member_that_refuses_streams_is_asked_again_with_pauses() {
         cluster.write(number).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    // Entries and heartbeats ask 20 times a second each; without the pause it is tens of thousands.
+    // Replication and heartbeats each retry 20 times a second. Without the delay between retries,
+    // there would be tens of thousands of attempts.
     let refused = cluster.wire.refused();
     assert!((10..200).contains(&refused), "{refused} streams were asked for");
 }
 
-/// Elections that a member that was cut off can't win; each asks two others.
+/// The number of failed election rounds to wait for from a partitioned member. Each round sends
+/// requests to two other members.
 const ROUNDS_IN_VAIN: u64 = 3;
 
 #[tokio::test]
@@ -119,12 +121,13 @@ async fn returning_member_does_not_depose_the_leader() {
     let term = cluster.handle(leader).metrics().current_term;
     let asked_before = cluster.wire.votes_asked(away);
     cluster.wire.cut(away);
-    // It has missed its leader and wants to be elected, again and again, in vain.
+    // The partitioned member gets no heartbeats, so it repeatedly tries to get elected, and fails.
     eventually("the member to ask for votes in several rounds", || {
         cluster.wire.votes_asked(away) >= asked_before + 2 * ROUNDS_IN_VAIN
     })
     .await;
-    // Only real elections raise the term, with which a member that returns would depose everybody.
+    // Pre-votes must not raise the member's term, because with a higher term it would depose the
+    // leader when it returns.
     assert_eq!(cluster.handle(away).metrics().current_term, term);
     cluster.wire.heal(away);
     cluster.write(7).await;
@@ -215,7 +218,7 @@ async fn removal_that_would_lose_quorum_is_refused() {
     let error = handle.remove_member(RaftNodeId(others[1])).await.unwrap_err();
     let ProposeError::Membership { reason } = error else { panic!("{error}") };
     assert!(
-        reason.contains("2 managers would remain, of which 1 answer and 2 are needed"),
+        reason.contains("2 managers would remain; 1 of them are reachable, but quorum needs 2"),
         "{reason}"
     );
     handle.remove_member(RaftNodeId(others[0])).await.unwrap();
@@ -237,7 +240,8 @@ async fn leader_hands_over_when_asked_and_when_it_shuts_down() {
     cluster.handle(first).transfer_leadership(Some(RaftNodeId(target))).await.unwrap();
     assert_eq!(cluster.leader_other_than(first).await, target);
     cluster.write(1).await;
-    // With elections switched off, only the leader that shuts down can make another member lead.
+    // Disable elections, so that a new leader can only result from a leadership transfer by the
+    // leader that shuts down.
     for (handle, _) in cluster.members.values() {
         handle.inner.raft.runtime_config().elect(false);
     }
@@ -289,8 +293,8 @@ async fn entry_of_a_newer_feature_level_stops_the_role_on_every_member() {
         Leadership::Stopped { reason } => Some(reason.clone()),
         Leadership::Leader { .. } | Leadership::Follower { .. } => None,
     };
-    // Without a majority the last one never learns that the entry is committed; it must not pass it
-    // either.
+    // Wait for only two members to stop. The third then lacks a majority, so it never learns that
+    // the entry is committed, but it must not apply the entry either.
     eventually("a majority to stop", || (1..=3).filter_map(stopped).count() >= 2).await;
     for reason in (1..=3).filter_map(stopped) {
         assert!(reason.contains("needs store feature level 99"), "{reason}");
@@ -336,7 +340,8 @@ async fn many_writers_share_syncs_and_all_are_found() {
     }
 }
 
-/// Member 3 is away while members 4 and 5 are added. It returns when 4 leads, and 1 is removed.
+/// Returns a cluster in which member 3 was down while members 4 and 5 were added, 4 became the
+/// leader, and 1 was removed.
 async fn with_a_lagging_member() -> Cluster {
     let mut cluster = Cluster::of(3).await;
     cluster.stop(3).await;
@@ -375,7 +380,7 @@ async fn unknown_leader_is_refused_until_somebody_confirms_it() {
     cluster.start(3).await.unwrap();
     eventually("refusals", || cluster.wire.refused() > refused_before + 10).await;
     assert!(cluster.store(3).view().node(written_id(1)).is_none());
-    // The override: the user names a manager.
+    // Apply the manual override: the user names a current manager, so member 3 can catch up.
     cluster.handle(3).roster().set_listed(vec![peer(5)]);
     cluster.has(3, [1]).await;
 }

@@ -1,4 +1,5 @@
-//! Damage that leaves each file readable, and damage under a running member.
+//! Tests of data loss that leaves each file readable, and of damage to the files of a running
+//! member.
 
 use super::cluster::{Cluster, eventually, stop_reason, written_id};
 use super::snapshot_tests::snapshot_and_purge;
@@ -26,8 +27,8 @@ async fn damage_at_start(cluster: &mut Cluster, id: u64) -> LogError {
     }
 }
 
-/// Takes a follower's disk back to before write 1, which it has acknowledged to a leader that still
-/// leads.
+/// Reverts a follower's disk to its state before write 1, after the follower has acknowledged that
+/// write to the current leader.
 async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
     loop {
         let mut cluster = Cluster::of(count).await;
@@ -36,10 +37,12 @@ async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
         let vote = cluster.handle(leader).metrics().vote;
         cluster.write(0).await;
         cluster.has(follower, [0]).await;
-        // The note of progress comes last by its name, and must not be ahead of the copy.
+        // Copy the follower's files, and empty the copy of `progress`, which sorts last by name. It
+        // could otherwise be ahead of the copied log.
         let mut old = files(&cluster, follower);
         old.last_mut().unwrap().1.clear();
-        // Only the follower can make these writes succeed.
+        // Cut off all other followers, so that the write can commit only with this follower's
+        // acknowledgement.
         (1..=count)
             .filter(|id| ![leader, follower].contains(id))
             .for_each(|id| cluster.wire.cut(id));
@@ -48,8 +51,8 @@ async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
         cluster.stop(follower).await;
         reverted(&old);
         cluster.start(follower).await.unwrap();
-        // On a busy machine an election can get in between, and a new leader knows of no
-        // acknowledgement.
+        // On a busy machine an election may intervene, and a new leader doesn't know about the
+        // acknowledgement. The setup is then repeated.
         let still_leads = || cluster.handle(leader).metrics().vote == vote;
         let has_stopped = || cluster.handle(follower).restart().is_some();
         let is_filled = || cluster.store(follower).view().node(written_id(1)).is_some();
@@ -90,7 +93,7 @@ async fn a_snapshot_is_missed_and_so_are_the_segments_beside_it() {
     snapshot_and_purge(&cluster, 1).await;
     cluster.write(1).await;
     cluster.stop(1).await;
-    // 0.1.0 has no note of progress.
+    // Remove the `progress` file, which Shoal 0.1.0 does not write.
     fs::remove_file(cluster.data_dir(1).join(progress::FILE_NAME)).unwrap();
     let sound = files(&cluster, 1);
     assert_eq!(sound.len(), 2);

@@ -1,4 +1,5 @@
-//! A disk that fails on demand: nothing that was not synced may be acknowledged.
+//! Tests with a disk that fails on demand. They check that nothing is acknowledged unless it was
+//! synced.
 
 use super::cluster::{Cluster, create, eventually, stop_reason};
 use crate::{Disk, DiskFile, RealDisk};
@@ -20,12 +21,12 @@ struct Faults {
     names: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
 }
 
-/// A write that a loss of power takes back.
+/// An unsynced write, which a simulated power loss undoes.
 struct Unsynced {
     file: u64,
     offset: u64,
     before: Vec<u8>,
-    /// Its sync failed: a later one does not save it.
+    /// The sync of this write failed, so a later sync does not make it durable.
     failed: bool,
 }
 
@@ -33,7 +34,7 @@ impl Faults {
     fn lose_power(&self) {
         let names = self.names.lock();
         for write in self.unsynced.lock().drain(..).rev() {
-            // A file without a name was replaced by another one.
+            // Skip files that no longer have a name, because they were replaced by another file.
             if let Some((path, _)) = names.iter().find(|(_, file)| **file == write.file) {
                 let mut file = RealDisk.open(path).unwrap();
                 file.write_at(write.offset, &write.before).unwrap();
@@ -144,7 +145,8 @@ async fn failed_sync_is_never_acknowledged_and_stops_the_role() {
     let handle = cluster.handle(1);
     let error = handle.propose(vec![create(2)]).await.unwrap_err();
     assert!(matches!(error, ProposeError::Unknown { .. }), "{error}");
-    // A disk that works again changes nothing: its content after the failed sync is unknown.
+    // Let syncs succeed again. Raft must still stop, because the file's content after a failed sync
+    // is unknown.
     faults.sync.store(false, Ordering::Relaxed);
     let reason = stop_reason(&handle).await;
     assert!(reason.contains("the Raft log can't be written: the device is gone"), "{reason}");
@@ -161,7 +163,8 @@ async fn what_a_failed_sync_left_is_durable_before_the_log_goes_on() {
     handle.propose(vec![create(2)]).await.unwrap_err();
     cluster.stop(1).await;
     faults.sync.store(false, Ordering::Relaxed);
-    // The system still shows the record whose sync failed, and the log goes on behind it.
+    // The record whose sync failed is still readable, so after the restart new records are appended
+    // after it.
     cluster.start(1).await.unwrap();
     cluster.write(3).await;
     cluster.stop(1).await;

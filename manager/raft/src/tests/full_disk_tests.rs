@@ -40,7 +40,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Detached, since a failed test may still have files open.
+        // Unmount lazily, since a failed test may still have files open.
         umount2(&self.path(), MntFlags::MNT_DETACH).unwrap();
     }
 }
@@ -69,7 +69,7 @@ async fn root_a_full_file_system_stops_the_role_and_capacity_brings_it_back() {
     }
     let ballast = disk.path().join("ballast");
     fill(&ballast);
-    // The segment has its space already, so writes go on until the next one is needed.
+    // The current segment is preallocated, so writes succeed until the next segment is needed.
     let mut written = 0;
     let stopped = loop {
         assert!(written < 20, "the file system never became full");
@@ -89,7 +89,8 @@ async fn root_a_full_file_system_stops_the_role_and_capacity_brings_it_back() {
     let error = cluster.start(1).await.unwrap_err();
     let text = crate::error::chain(&error);
     assert!(text.contains("No space left on device"), "{text}");
-    // The free space comes from what an interrupted snapshot has left.
+    // Disguise the ballast as the leftover of an interrupted snapshot. Startup must delete it to
+    // get free space.
     std::fs::rename(&ballast, cluster.data_dir(1).join("snapshot.7.tmp")).unwrap();
     cluster.start(1).await.unwrap();
     cluster.leader().await;

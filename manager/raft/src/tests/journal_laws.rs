@@ -1,5 +1,5 @@
-//! The journal against a model: whatever was written, truncated, purged and deleted, a start finds
-//! the log as it was.
+//! Model-based tests of the journal: after any sequence of writes, truncations, purges and
+//! deletions, reopening it yields the same log.
 
 use crate::journal::{Journal, LogImage};
 use crate::segment::{self, SegmentWriter};
@@ -26,7 +26,7 @@ enum Step {
     Truncate(u64),
     /// Drops that many entries from the front.
     Purge(u64),
-    /// Goes on behind a received snapshot, which ends that far behind the log.
+    /// Simulates installing a snapshot that ends this many entries beyond the end of the log.
     Install(u64),
     Vote,
     Reopen,
@@ -62,7 +62,8 @@ fn log_id(term: u64, index: u64) -> LogId {
 
 fn open(dir: &TempDir) -> Result<(Journal, LogImage), LogError> {
     let key = RaftKey::from_bytes([5; 32]);
-    // These logs purge without a snapshot.
+    // These tests purge entries without taking a snapshot, so pretend that a snapshot covers every
+    // entry.
     let snapshot = Some(log_id(0, u64::MAX));
     Journal::open(Arc::new(RealDisk), dir.path(), &key, SEGMENT_BYTES, snapshot)
 }
@@ -151,7 +152,8 @@ fn log_without_its_first_segment_is_read() {
     log.append(20, 100);
     log.reopen();
     log.append(200, 100);
-    // Entries are kept behind a snapshot, so a purge seldom ends where a segment does.
+    // Purge up to the middle of a segment. That is the usual case, because some entries are kept
+    // after a snapshot.
     log.purge(log.id(150));
     assert!(!log.dir.path().join(segment::file_name(0)).exists());
     log.reopen();
@@ -199,8 +201,8 @@ fn files(log: &Log) -> BTreeMap<String, Vec<u8>> {
     names.map(|name| (name.clone(), std::fs::read(log.dir.path().join(name)).unwrap())).collect()
 }
 
-/// Checks that `log` is refused as damaged and stays untouched, once its file `name` has `content`.
-/// Then repairs it.
+/// Gives the file `name` the content `content`, and checks that `log` is then rejected as damaged
+/// and left untouched. Restores the file afterwards.
 fn assert_damage(log: &Log, name: &str, content: Option<&[u8]>, what: &str) {
     let path = log.dir.path().join(name);
     let sound = std::fs::read(&path).unwrap();
@@ -232,7 +234,7 @@ fn no_segment_loses_anything_unnoticed() {
             zeroed[at..].fill(0);
             assert_damage(&log, name, Some(&zeroed), &format!("zeros from {at}"));
         }
-        // Each byte of the head, and some of each frame.
+        // Try every byte of the segment's header, and a sample of the bytes in the frames.
         for at in (0..84).chain((BLOCK..used).step_by(127)) {
             let mut flipped = sound.clone();
             flipped[at] ^= 1 << (at % 8);

@@ -33,7 +33,7 @@ fn overwrite(path: &PathBuf, at: usize, bytes: &[u8]) {
     file.write_all_at(bytes, at as u64).unwrap();
 }
 
-/// Makes the last frame one whose sync has never ended, as far as the log can tell.
+/// Removes the `progress` file, so that the log can't tell that its last frame was ever synced.
 fn forget_progress(cluster: &Cluster) {
     std::fs::remove_file(cluster.data_dir(1).join(crate::progress::FILE_NAME)).unwrap();
 }
@@ -50,7 +50,7 @@ async fn torn_last_record_is_cut_off() {
     let (mut cluster, segment) = stopped().await;
     let bytes = std::fs::read(&segment).unwrap();
     let last = *frames(&bytes).last().unwrap();
-    // The head of the frame came to the disk, most of its body did not.
+    // Simulate a torn write: the frame's header reached the disk, but most of its body did not.
     let tail = bytes[last + 40..].iter().rposition(|byte| *byte != 0).unwrap() + 1;
     overwrite(&segment, last + 40, &vec![0; tail]);
     assert!(matches!(start_error(&mut cluster).await, LogError::Shortened { .. }));
@@ -58,7 +58,7 @@ async fn torn_last_record_is_cut_off() {
     cluster.start(1).await.unwrap();
     cluster.has(1, 0..9).await;
     cluster.write(20).await;
-    // The cut segment reads as complete from now on.
+    // Restart again, to check that the truncated segment is read as complete.
     cluster.stop(1).await;
     cluster.start(1).await.unwrap();
     cluster.has(1, [20]).await;
@@ -99,7 +99,7 @@ async fn damage_in_the_middle_is_named() {
         );
         overwrite(&segment, at, &[bytes[at]]);
     }
-    // A block of zeros in the middle is not the end of the log either.
+    // A zeroed block in the middle of the log must not be mistaken for the log's end either.
     overwrite(&segment, middle, &[0; BLOCK]);
     assert!(matches!(start_error(&mut cluster).await, LogError::Damaged { .. }));
     overwrite(&segment, middle, &bytes[middle..middle + BLOCK]);

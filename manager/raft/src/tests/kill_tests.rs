@@ -1,4 +1,4 @@
-//! kill -9 of a process that writes: everything that it acknowledged is found afterwards.
+//! Kills a writing process with SIGKILL, and checks that every acknowledged write survives.
 
 use super::cluster::{Cluster, create, written_id};
 use shoal_store::consensus::Consensus as _;
@@ -23,7 +23,8 @@ async fn child_writes() {
     handle.set_snapshot_interval(100);
     cluster.leader().await;
     for number in first.. {
-        // An id from the run before may be there: it was written and not acknowledged.
+        // Ignore errors: the object may already exist, if the previous run wrote it but was killed
+        // before acknowledging it.
         drop(handle.propose(vec![create(number)]).await);
         if cluster.store(1).view().node(written_id(number)).is_some() {
             let mut out = std::io::stdout().lock();
@@ -48,7 +49,8 @@ async fn acknowledged_writes_survive_kill_9() {
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut acknowledged = Vec::new();
-        // Another moment in each round, also in the middle of snapshots and purges.
+        // Kill the child at a different point in each round, including in the middle of snapshots
+        // and purges.
         let enough = 50 + round * 37;
         while acknowledged.len() < enough {
             let line = lines.next().unwrap().unwrap();

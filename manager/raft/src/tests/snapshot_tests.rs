@@ -1,4 +1,5 @@
-//! Snapshots: restart from one, catch up by one, damage to one.
+//! Tests of snapshots: restarting from a snapshot, catching up through one, and handling a damaged
+//! one.
 
 use super::cluster::{Cluster, bulky, eventually, peer};
 use crate::options::LOG_BYTES_BEFORE_SNAPSHOT;
@@ -44,7 +45,7 @@ async fn members_start_again_without_the_first_segment_of_their_log() {
         let leader = cluster.handle(cluster.leader().await);
         leader.propose(vec![bulky()]).await.unwrap_err();
     }
-    // More than what stays in the log behind a snapshot.
+    // Write more entries than the log keeps after a snapshot.
     for number in 0..1_300 {
         cluster.write(number).await;
     }

@@ -10,7 +10,7 @@ use shoal_model::ingress::certificate::Certificate;
 use shoal_model::volume::restore::{Decision, Goal, RestoreAnswer};
 use std::collections::BTreeSet;
 
-/// The frame as the caller may see it. `None`: it must not see it at all.
+/// Returns the frame as the caller may see it, or `None` if the caller must not see it at all.
 ///
 /// The match has no wildcard, so a new kind of frame does not compile until it is classified.
 #[expect(clippy::too_many_lines, reason = "one flat table with an arm per kind of frame")]
@@ -178,8 +178,8 @@ fn certificates(sight: Sight<'_>, mut all: Vec<Certificate>) -> Vec<Certificate>
     all.into_iter().map(views::certificate).collect()
 }
 
-/// The caller will then read the files of the chosen backup, so the backup must belong to the
-/// caller's stack.
+/// Filters the response to a restore request. A chosen backup must belong to the caller's stack,
+/// because the caller will then read its files.
 fn restores(
     censor: Censor<'_>,
     request: &ControlRequest,

@@ -34,7 +34,8 @@ pub(crate) fn check_variables(state: &State, draft: &StackVariables) -> Result<(
     });
     changed.map_or(Ok(()), |(name, _)| {
         let text = format!(
-            "permission denied: secret `{name}` opens backups, so only an admin changes its variables"
+            "permission denied: secret `{name}` holds backup keys, so only an admin can change \
+             its variables"
         );
         Err(Failure::new(ErrorCode::PermissionDenied, text))
     })

@@ -38,13 +38,18 @@ pub(crate) fn warnings(state: &State, stacks: &StackPattern, entry: &Allowed) ->
         (
             having,
             "is still used by",
-            "nothing is stopped, so update or remove what must not have it",
+            "nothing is stopped automatically, so update or remove any service that must lose \
+             this access",
         ),
-        (returning, "is in an earlier version of", "an admin's rollback would bring it back"),
+        (
+            returning,
+            "is in an earlier version of",
+            "a rollback by an admin would bring this access back",
+        ),
         (
             waiting,
-            "is in a waiting deployment of",
-            "only an admin's deployment can continue with it",
+            "is in a pending deployment of",
+            "the deployment can continue with this access only if an admin runs it",
         ),
     ];
     let named = groups.into_iter().filter(|(names, ..)| !names.is_empty());

@@ -104,13 +104,14 @@ fn known_keys_warning(state: &State, entry: &Allowed) -> Option<String> {
     let mut of_stacks = state.secrets().filter(|secret| is_readable(secret));
     let name = &of_stacks.find(|secret| has_lent_keys(state, entry, secret))?.spec.name;
     Some(format!(
-        "secret `{name}` has the same keys, and deployers could read it until now: if any has had \
-         access, replace the storage's key; after the next deployment, run `shoal secret rm {name}`"
+        "secret `{name}` contains the same keys, and deployers could read it until now. If any \
+         deployer has had access, rotate the storage key. After the next deployment, run `shoal \
+         secret rm {name}`"
     ))
 }
 
-/// Anybody who can read the keys of a repository can erase it, so a secret is either granted for
-/// backups or readable, never both.
+/// Rejects making a secret both granted for backups and readable, because anybody who can read a
+/// repository's keys can erase the repository.
 fn refuse_readable_keys(
     state: &State,
     entry: &Allowed,
@@ -120,8 +121,8 @@ fn refuse_readable_keys(
         Allowed::Backup { secret: Some(name), .. } => name,
         Allowed::Secret(name) if others.iter().any(|other| lends(other, name)) => {
             return Err(Failure::precondition(format!(
-                "`{entry}`: it is a `--backup-secret`, and whoever reads it can erase those \
-                 backups: give the tasks another secret"
+                "`{entry}`: this secret is a `--backup-secret`, and anyone who reads it can erase \
+                 those backups; use another secret for the tasks"
             )));
         }
         _ => return Ok(()),
@@ -138,8 +139,8 @@ fn refuse_readable_keys(
         return Ok(());
     };
     Err(Failure::precondition(format!(
-        "`--backup-secret {name}`: {why}: put the keys into a secret outside of all stacks, with \
-         `shoal secret create NAME FILE`, and name that"
+        "`--backup-secret {name}`: {why}; store the keys in a secret outside of all stacks with \
+         `shoal secret create NAME FILE`, and use that secret instead"
     )))
 }
 
@@ -158,7 +159,9 @@ fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
         if (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control) {
             return Ok(());
         }
-        Err(refuse(&format!("give 1 to {TEXT_BYTES_MAX} bytes, without control characters")))
+        Err(refuse(&format!(
+            "the value must be 1 to {TEXT_BYTES_MAX} bytes long, without control characters"
+        )))
     };
     check_text(text)?;
     match entry {
@@ -204,8 +207,9 @@ fn refuse_nested_bind<'a>(
         return Ok(());
     };
     Err(Failure::precondition(format!(
-        "`{entry}` can't be allowed together with `{other}`: a deployer could replace the inner path by a \
-         link to `/`; allow paths that lie side by side, or make the outer one read-only"
+        "`{entry}` can't be allowed together with `{other}`: a deployer could replace the inner \
+         path with a symbolic link to `/`; allow paths that are not nested, or make the outer \
+         path read-only"
     )))
 }
 
@@ -224,19 +228,19 @@ fn warning(state: &State, stacks: &StackPattern, entry: &Allowed) -> Option<Stri
             "the deployers of `{stacks}` can now read and write each volume `{name}`, on every node"
         )),
         Allowed::Network(name) => state.network_by_name(name)?.spec.local.as_ref().map(|_| {
-            format!("network `{name}` belongs to the nodes, and may lead past their firewalls")
+            format!("network `{name}` is a node-local network, and may bypass the nodes' firewalls")
         }),
         Allowed::Backup { location, secret: None } => Some(format!(
-            "the deployers of `{stacks}` have the keys of `{location}`, and so can read and erase \
-             all backups in it: keep the keys from them with `--backup-secret`"
+            "the deployers of `{stacks}` have the keys of `{location}`, so they can read and \
+             erase all backups in it; use `--backup-secret` to hide the keys from deployers"
         )),
         Allowed::Backup { location, .. } => {
             let is_it = |other: &Allowed| matches!(other, Allowed::Backup { location: other, .. } if is_same_place(other, location));
             let mut others = state.allowances().filter(|other| other.stacks != *stacks);
             let sharer = &others.find(|other| other.allowed.iter().any(is_it))?.stacks;
             Some(format!(
-                "`{sharer}` has its backups in `{location}` too, and whoever has the password can \
-                 read all of them: give each stack its own location"
+                "`{sharer}` also stores its backups in `{location}`, and anyone with the password \
+                 can read all of them; use a separate location for each stack"
             ))
         }
         Allowed::Config(_) | Allowed::ForwardAuth(_) | Allowed::Image(_) => None,
@@ -266,7 +270,7 @@ mod tests {
         state
     }
 
-    /// The warnings, or the refusal.
+    /// Applies a change of exceptions, and returns its warnings or its error message.
     fn run(state: &mut State, stacks: &str, allow: &[Allowed], disallow: &[Allowed]) -> String {
         let stacks = stacks.parse().unwrap();
         let request =
@@ -312,7 +316,7 @@ mod tests {
         let mut state = new_state();
         run(&mut state, "shop", &[bind("/srv/shop", false)], &[]);
         for nested in [bind("/srv/shop/static", true), bind("/srv", false)] {
-            assert!(run(&mut state, "blog", &[nested], &[]).contains("a link to `/`"));
+            assert!(run(&mut state, "blog", &[nested], &[]).contains("link to `/`"));
         }
         let apart = [bind("/srv", true), bind("/srv/shop2", false)];
         assert_eq!(run(&mut state, "blog", &apart, &[]), "");

@@ -73,7 +73,7 @@ impl Gate {
         writes::admit(self.sight(state), actions)
     }
 
-    /// The answer as the caller may see it.
+    /// Returns the response as the caller may see it.
     pub fn answer(
         &self,
         state: &State,
@@ -82,13 +82,14 @@ impl Gate {
         let shown: Option<Vec<_>> = self.with_censor(state, |censor| {
             frames.into_iter().map(|frame| answer::frame(censor, &self.request, frame)).collect()
         });
-        let mut shown =
-            shown.ok_or_else(|| needs_admin("the response covers more than your stacks"))?;
+        let mut shown = shown.ok_or_else(|| {
+            needs_admin("the response includes information from outside your stacks")
+        })?;
         shown.retain(|frame| !answer::is_emptied(frame));
         Ok(shown)
     }
 
-    /// The failure as the caller may see it.
+    /// Returns the failure as the caller may see it.
     pub fn failure(&self, state: &State, mut failure: Failure) -> Failure {
         self.with_censor(state, |censor| match failure.sentence.take() {
             Some(sentence) => failure.error.message = censor.sentence(&sentence),

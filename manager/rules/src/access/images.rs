@@ -29,13 +29,16 @@ pub enum Proof {
 /// Why a stack may not run an image. None of these depends on whether the image exists.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageRefusal {
-    #[error("image `{0}` is not a name, or could be an id: use a name with a tag")]
+    #[error(
+        "image `{0}` is not a valid name, or could be mistaken for an id: use a name with a tag"
+    )]
     NotAName(String),
-    #[error("image `{image}` is not one of stack `{stack}`: build it for that stack")]
+    #[error("image `{image}` does not belong to stack `{stack}`: build it for that stack")]
     OtherStack { image: String, stack: String },
     #[error(
-        "image `{repository}` has no digest from a public registry: let the client resolve it, or, if the cluster or a \
-         private registry has it, an admin can run `shoal stack allow {stack} --image {repository}`"
+        "image `{repository}` has no digest from a public registry: let the client resolve the \
+         digest; for an image in the cluster or in a private registry, an admin can run `shoal \
+         stack allow {stack} --image {repository}`"
     )]
     Unpinned { repository: String, stack: String },
     #[error(
@@ -58,7 +61,8 @@ pub(crate) fn check(state: &State, stack: &str, image: &str) -> Result<(), Image
     proof(state, stack, image).map(drop)
 }
 
-/// Like `check`, and returns what is left to be confirmed.
+/// Like `check`, but also returns the condition that must still be verified outside the store, if
+/// any.
 pub fn proof(state: &State, stack: &str, image: &str) -> Result<Option<Proof>, ImageRefusal> {
     match evaluate(stack, image, allowed_patterns(state, stack)) {
         Ok(None) => Ok(None),
@@ -88,7 +92,7 @@ fn evaluate<'a>(
     }
 }
 
-/// The patterns that the stack is allowed, and that match an image of `specs`.
+/// Returns the stack's allowed image patterns that match an image in `specs`.
 pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]) -> Vec<String> {
     let images = specs.iter().flat_map(|spec| spec.task.container.images());
     let names: BTreeSet<_> = images.filter_map(|image| parse_unambiguous(image)).collect();
@@ -96,8 +100,8 @@ pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]
     allowed_patterns(state, stack).filter(is_used).map(str::to_owned).collect()
 }
 
-/// Checks that no image in `spec` was admitted by one of the patterns `used` but is no longer
-/// covered, so that it would have to come from a public registry.
+/// Fails if an image in `spec` matches one of the patterns in `used`, but that permission has since
+/// been withdrawn, so that the image would have to be pulled from a public registry.
 pub(crate) fn check_still_allowed(
     state: &State,
     stack: &str,
@@ -121,7 +125,7 @@ fn allowed_patterns<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item 
     })
 }
 
-/// Whether a service of the stack runs exactly this, or can roll back to it.
+/// Whether a service of the stack runs exactly this image, or can roll back to it.
 fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
     let own = state.services_of_stack(stack).into_iter();
     let mut specs = own.flat_map(|service| service.specs());
@@ -148,7 +152,8 @@ mod tests {
     use shoal_model::service::history;
     use shoal_model::{ServiceId, testing};
 
-    /// The result for stack `shop`, which is allowed `busybox` and the images of stack `base`.
+    /// Returns the result of checking `image` for stack `shop`, which may use `busybox` and the
+    /// images of stack `base`.
     fn outcome(image: &str) -> &'static str {
         let image = image.replace("DIGEST", &format!("sha256:{}", "ab".repeat(32)));
         match evaluate("shop", &image, ["busybox", "stack.invalid/base/*"].into_iter()) {

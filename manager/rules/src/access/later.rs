@@ -50,8 +50,8 @@ impl<'a> Later<'a> {
         self.unlocked(&stack.name).map_err(not_deployed)
     }
 
-    /// Checks an automatic rollback of a service to `spec`, its version `number`. No request
-    /// specifies that spec.
+    /// Checks an automatic rollback of a service to `spec`, which is the service's version
+    /// `number`. That spec does not come from any request.
     ///
     /// A bad release is rolled back even if its author no longer exists. Settings that the release
     /// left unchanged may stay.
@@ -66,8 +66,8 @@ impl<'a> Later<'a> {
         let mut spec = spec.clone();
         let is_canary = service.canary().is_some();
         if is_canary {
-            // The stable tasks never stopped, so only their labels can restore anything, namely a
-            // route.
+            // Aborting a canary keeps the stable tasks, which never stopped. So check only the
+            // container labels of the old task spec, because they can restore a route.
             let labels = std::mem::take(&mut spec.task.container.labels);
             spec.task.clone_from(&service.spec.task);
             spec.task.container.labels = labels;
@@ -126,7 +126,8 @@ impl<'a> Later<'a> {
         let since = || history.earlier.iter().filter(|version| version.number > number);
         let earlier = || since().rev().find_map(|version| version.author.as_ref()?.deployer);
         let id = history.deployer.or_else(earlier);
-        // A deployer can make a version so large that it is dropped from the service's history.
+        // If versions are missing from the service's history, assume that a deployer may have
+        // written them: a deployer can make a version so large that it is dropped.
         let may_be_forgotten = || {
             let deploys = |access: Access| access.role_in(Some(stack)) == Some(Role::Deployer);
             (since().count() as u64) < history.replaced.saturating_sub(number)
@@ -137,8 +138,8 @@ impl<'a> Later<'a> {
             .filter(|access| !access.is_admin())
     }
 
-    /// Logins and tokens can expire during a healthy deployment, so only the identity's grants are
-    /// considered. A deleted identity has none.
+    /// Returns the rights of an identity. Only its grants are considered, because logins and tokens
+    /// can expire during a healthy deployment. A deleted identity has no rights.
     fn rights(&self, id: Option<IdentityId>) -> Access {
         let identity = id.and_then(|id| self.state.identity(id));
         identity.map_or_else(Access::stranger, |identity| identity.access())
@@ -150,13 +151,15 @@ impl<'a> Later<'a> {
         if access.role_in(Some(stack)) >= Some(Role::Deployer) {
             return Ok(access);
         }
-        let message =
-            format!("its author was removed, or is no longer a deployer of stack `{stack}`");
+        let message = format!(
+            "the user who made this change was removed, or is no longer a deployer of stack \
+                 `{stack}`"
+        );
         Err(Failure::new(ErrorCode::PermissionDenied, message))
     }
 
-    /// The specs that the deployment has replaced or pruned. Their routes and ports may move to
-    /// another of its services.
+    /// Returns the specs that the deployment has replaced or pruned. Their routes and ports may
+    /// move to another service in the deployment.
     fn replaced_by(&self, stack: &Stack) -> Vec<&'a ServiceSpec> {
         let state = self.state;
         let changed = stack.deployment.members.iter().filter_map(|member| {
@@ -185,12 +188,13 @@ fn first_line(Failure { error, .. }: Failure) -> Failure {
 fn not_rolled_back(failure: Failure) -> Failure {
     let why = first_line(failure).error.message;
     Failure::precondition(format!(
-        "{why}; don't force the rollback, but deploy a corrected version, as an admin if the stack is locked"
+        "{why}; don't force the rollback; deploy a corrected version instead (as an admin if the \
+         stack is locked)"
     ))
 }
 
 fn not_deployed(failure: Failure) -> Failure {
     let error = first_line(failure).error;
-    let message = format!("not deployed: {}; settle that, and deploy again", error.message);
+    let message = format!("not deployed: {}; fix this problem and deploy again", error.message);
     Failure::new(error.code, message)
 }

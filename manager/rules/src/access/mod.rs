@@ -1,4 +1,4 @@
-//! What a caller who is not an admin may do and see. See docs/explanations/access.md.
+//! Authorisation rules for callers who are not admins. See docs/explanations/access.md.
 //!
 //! Every non-admin request goes through a [`Gate`]:
 //!

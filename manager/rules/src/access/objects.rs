@@ -1,4 +1,4 @@
-//! What a deployer may do with services, tasks, networks and secrets.
+//! Authorises a deployer's requests about services, tasks, networks and secrets.
 
 use super::sight::{Sight, id_taken, name_taken, needs_admin};
 use super::spec::{self, Check};
@@ -60,8 +60,8 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// One check per stack, for a request with many objects, so that access to a stack is verified once
-/// instead of for every object.
+/// Holds one check per stack for a request with many objects, so that access to a stack is verified
+/// once instead of for every object.
 struct Checks<'a> {
     sight: Sight<'a>,
     by_stack: BTreeMap<&'a str, Check<'a>>,
@@ -72,7 +72,7 @@ impl<'a> Checks<'a> {
         Self { sight, by_stack: BTreeMap::new() }
     }
 
-    /// As [`Sight::open`], and also returns the check of the stack.
+    /// Like [`Sight::open`], but also returns the stack's `Check`.
     fn open(&mut self, stack: Option<&'a str>) -> Result<(&'a str, &mut Check<'a>), Failure> {
         let sight = self.sight;
         let stack = sight.deployed(stack)?;
@@ -155,7 +155,8 @@ fn revived(service: &Service, number: u64) -> Option<ServiceSpec> {
     Some(history::restored(&version.spec, &service.spec))
 }
 
-/// `wanted` is the service's new spec, if the change sets one.
+/// Checks that the caller may change the `stored` service. `wanted` is the service's new spec, if
+/// the change sets one.
 fn change_service(
     sight: Sight<'_>,
     stored: &Service,
@@ -169,10 +170,11 @@ pub(super) fn open_service(sight: Sight<'_>, id: ServiceId) -> Result<(), Failur
     sight.open(sight.service(id)?.stack()).map(drop)
 }
 
-/// If no service is given, the request applies to the whole cluster.
+/// Authorises a rebalance request. If no service is given, the request applies to the whole
+/// cluster.
 pub(super) fn rebalance(sight: Sight<'_>, ids: &[ServiceId]) -> Result<(), Failure> {
     if ids.is_empty() {
-        return Err(needs_admin("no service is named"));
+        return Err(needs_admin("a rebalance without service names affects the whole cluster"));
     }
     Checks::new(sight).open_services(ids)
 }
@@ -216,8 +218,8 @@ pub(super) fn open_secret<'a>(sight: Sight<'a>, stored: &'a Secret) -> Result<&'
     Ok(stack)
 }
 
-/// Refuses a secret or config that is also used outside of its stack, because new data would reach
-/// the tasks and the routes there.
+/// Refuses a secret or config that is also used outside its stack, because new data would reach
+/// tasks and routes that don't belong to the stack.
 pub(crate) fn refuse_shared_secret(state: &State, secret: &Secret) -> Result<(), Failure> {
     let is_outside = |service: &Service| service.stack() != secret.stack();
     if state.secret_users(secret.id).any(is_outside)
@@ -230,7 +232,8 @@ pub(crate) fn refuse_shared_secret(state: &State, secret: &Secret) -> Result<(),
     Ok(())
 }
 
-/// A plan reveals the old and new specs, so it requires the same rights as the change itself.
+/// Authorises a request for a plan. A plan reveals the old and new specs, so it requires the same
+/// rights as the change itself.
 pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failure> {
     let PlanChanges { remove, networks, secrets, services, roll_back, roll_back_to } = request;
     sight.require_anywhere(Role::Deployer)?;
@@ -265,9 +268,9 @@ pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failur
     checks.finish()
 }
 
-/// Checks an id that the caller has chosen. If an object with that id exists, a handler treats it
-/// as the result of an earlier attempt. `holder` is that object's stack, if there is such an
-/// object.
+/// Checks that a caller-chosen id is unused or belongs to an object in `stack`, because a handler
+/// treats an existing object with that id as the result of an earlier attempt. `holder` is the
+/// stack of the existing object, if there is one.
 fn check_id(
     holder: Option<Option<&str>>,
     stack: &str,

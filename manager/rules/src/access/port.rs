@@ -1,4 +1,4 @@
-//! The access port: which settings it may have, and how clients reach it.
+//! Validates the access port's settings, and describes how clients reach it.
 
 use crate::allocator::service::{DYNAMIC_PORT_FIRST, DYNAMIC_PORT_LAST};
 use crate::failure::Failure;
@@ -9,7 +9,7 @@ use shoal_model::{Node, NodeState, ServiceSpec};
 use shoal_store::State;
 use std::net::IpAddr;
 
-/// What a client needs in order to reach the port.
+/// Returns the information that a client needs to connect to the access port.
 pub fn view(state: &State) -> PortView {
     let managers = state.nodes().filter_map(|node| manager(state, node));
     let mut managers: Vec<_> = managers.collect();
@@ -46,8 +46,8 @@ pub fn check(state: &State, port: &AccessPort) -> Result<(), Failure> {
     let (first, last) = (DYNAMIC_PORT_FIRST, DYNAMIC_PORT_LAST);
     if (first..=last).contains(&number) {
         return Err(Failure::invalid(format!(
-            "the access port can't be {number}: services get the ports from {first} to {last}, so \
-             choose another one"
+            "the access port can't be {number}: ports {first} to {last} are assigned to services, \
+             so choose another port"
         )));
     }
     let mut services = state.services();
@@ -61,13 +61,15 @@ pub fn check(state: &State, port: &AccessPort) -> Result<(), Failure> {
     }
     let Some(name) = &port.name else { return Ok(()) };
     if name.is_wildcard() {
-        return Err(Failure::invalid(format!("the name `{name}` has a `*`: give one host name")));
+        return Err(Failure::invalid(format!(
+            "the name `{name}` contains a `*`: specify a single host name"
+        )));
     }
     match state.routes_of_host(name).next() {
         None => Ok(()),
         Some(route) => Err(Failure::precondition(format!(
             "service `{}` has a route for `{name}`, and the proxy must not get the access port's \
-             key: choose a name of its own",
+             key: choose a host name that no route uses",
             route.service.spec.name
         ))),
     }

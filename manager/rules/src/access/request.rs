@@ -1,4 +1,4 @@
-//! Who may make each request, other than admins.
+//! Authorises each kind of request for callers who are not admins.
 
 use super::sight::Sight;
 use super::{objects, stacks, volumes};
@@ -13,10 +13,11 @@ use shoal_model::control::{ControlRequest, PlannedChange};
 pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Failure> {
     use ControlRequest as Is;
     match request {
-        // Any login may ask.
+        // Any authenticated caller may make these requests.
         Is::GetAccessPort(_) | Is::CreateBrowserLink(_) | Is::LogOut(_) => Ok(()),
 
-        // The answer is filtered. A search matches only what the caller sees.
+        // These requests are allowed because their responses are filtered. A search matches only
+        // objects that are visible to the caller.
         Is::GetCluster(_)
         | Is::GetIssuers(_)
         | Is::ListNodes(_)
@@ -83,7 +84,8 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::RollBackStack(request) => stacks::deploy(sight, &request.name, request.id),
         Is::PromoteStack(request) => stacks::steer(sight, &request.0),
         Is::AbortStack(request) => stacks::steer(sight, &request.0),
-        // The services of the stack may run whatever its images are named.
+        // Building needs the right to change the stack, because its services may run any image that
+        // is named as one of the stack's.
         Is::MayBuild(request) => stacks::open(sight, &request.0),
         Is::RemoveStack(request) => stacks::open(sight, &request.0),
         Is::TearDownStack(request) => stacks::open(sight, &request.0),
@@ -109,7 +111,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
             | PlannedChange::TraefikLabels(_) => sight.require_admin(),
         },
 
-        // The cluster, its nodes and their disks.
+        // Requests about the cluster, its nodes and their disks.
         Is::UpdateCluster(_)
         | Is::CreateJoinToken(_)
         | Is::SetClusterBackup(_)
@@ -133,7 +135,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::DetachContainer(_)
         | Is::NetworkCheck(_)
         | Is::RotateNetworkKeys(_)
-        // The ingress, certificates and alerts.
+        // Requests about the ingress, certificates and alerts.
         | Is::GetEntrance(_)
         | Is::ChangeEntrance(_)
         | Is::LeaveEntrance(_)
@@ -152,7 +154,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::ListSilences(_)
         | Is::AddSilence(_)
         | Is::RemoveSilence(_)
-        // Who may do what.
+        // Requests about access control.
         | Is::OpenAccessPort(_)
         | Is::CloseAccessPort(_)
         | Is::ChangeAllowance(_)

@@ -23,7 +23,7 @@ impl<'a> Sight<'a> {
         self.access.sees(stack)
     }
 
-    /// Whether the caller may know the passwords of a stack.
+    /// Whether the caller may deploy a stack, and may therefore see its passwords.
     pub(super) fn deploys(self, stack: Option<&str>) -> bool {
         self.access.role_in(stack) >= Some(Role::Deployer)
     }
@@ -110,7 +110,7 @@ pub(super) fn name_taken(kind: &str, name: &str) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, message)
 }
 
-/// The caller has chosen an id that an object outside of its stack has.
+/// Returns the error for a caller-chosen id that an object outside the caller's stack already has.
 pub(super) fn id_taken(id: impl std::fmt::Display) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, format!("the id `{id}` is taken: choose another"))
 }

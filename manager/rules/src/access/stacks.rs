@@ -1,4 +1,4 @@
-//! What a deployer may do with the versions of a stack.
+//! Authorises a deployer's requests about the versions of a stack.
 
 use super::sight::{Sight, id_taken, name_taken, needs_admin};
 use crate::Failure;
@@ -15,7 +15,7 @@ pub(super) fn look(sight: Sight<'_>, name: &str, role: Role) -> Result<(), Failu
 
 /// Returns the error for a stack that is not in the store.
 pub(crate) fn no_versions(name: &str) -> Failure {
-    let text = format!("stack `{name}` has no versions: `shoal stack deploy` makes one");
+    let text = format!("stack `{name}` has no versions: run `shoal stack deploy` to create one");
     Failure::new(ErrorCode::NotFound, text)
 }
 

@@ -59,7 +59,7 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
     if let Some((trouble, command)) = at_ingress.or(on_nodes) {
         let is_of_node = matches!(condition.subject, Subject::Node(_));
         let node = if is_of_node { format!("node `{}` ", condition.name) } else { String::new() };
-        let reason = format!("{node}{trouble}; ask an admin, whose `shoal status` has the details");
+        let reason = format!("{node}{trouble}; ask an admin to run `shoal status` for details");
         let mut shown = condition.reworded(|_| reason.clone()).without_quote();
         command.clone_into(&mut shown.command);
         if condition.kind == Kind::DnsRecordStale && !affects_reader(state, access, condition) {
@@ -76,7 +76,9 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
 const fn ingress_trouble(kind: Kind) -> Option<&'static str> {
     Some(match kind {
         Kind::RoutePortsClosed => "the ports for routes are closed on some or all ingress nodes",
-        Kind::DnsRecordStale => "DNS sends clients of your routes to a node that does not serve",
+        Kind::DnsRecordStale => {
+            "DNS sends clients of your routes to a node that is not serving traffic"
+        }
         Kind::DnsRecordsFailing => "the cluster can't keep the DNS records of routes up to date",
         Kind::FloatingAddressFailing => "a floating IP may not lead to a working node",
         _ => return None,
@@ -88,10 +90,12 @@ const fn ingress_trouble(kind: Kind) -> Option<&'static str> {
 /// run.
 const fn node_trouble(kind: Kind) -> Option<&'static str> {
     Some(match kind {
-        Kind::DiskLow => "is short of disk space, and takes no new tasks",
+        Kind::DiskLow => "is low on disk space, and accepts no new tasks",
         Kind::DiskFilled => "has found a container that was filling its disk",
         Kind::MemoryLow => "is nearly out of memory",
-        Kind::NetworkStale => "some nodes do not apply changes of routes, addresses and names",
+        Kind::NetworkStale => {
+            "some nodes are not applying changes to routes, addresses and DNS names"
+        }
         Kind::MeshPathBroken => "containers on some nodes can't reach each other",
         _ => return None,
     })
@@ -166,8 +170,8 @@ impl Censor<'_> {
             || secret.is_some_and(|secret| !sight.sees_secret(secret))
     }
 
-    /// Objects of different kinds may share a name. The name is not redacted if the caller can see
-    /// any of them.
+    /// Whether the word is the name of a hidden object. Objects of different kinds may share a
+    /// name, which is not redacted if the caller can see any of them.
     fn is_hidden_name(self, word: &str) -> bool {
         let sight = self.sight;
         let state = sight.state;

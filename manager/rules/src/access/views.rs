@@ -67,7 +67,7 @@ impl Censor<'_> {
         self.sight.sees_secret(&secret).then(|| secret.redacted())
     }
 
-    /// A shared network shows only the caller's own members.
+    /// Filters a network for the caller. A shared network shows only the caller's own members.
     pub(super) fn network(self, mut view: NetworkView) -> Option<NetworkView> {
         let sight = self.sight;
         view.services.retain(|(id, ..)| sight.service(*id).is_ok());
@@ -88,7 +88,8 @@ impl Censor<'_> {
         Some(view)
     }
 
-    /// A change may move or update other people's services.
+    /// Filters a plan for the caller, because a change may also move or update other people's
+    /// services.
     pub(super) fn plan(self, mut plan: ServicePlan) -> Option<ServicePlan> {
         let sight = self.sight;
         let spec = plan.before.as_ref().or(plan.after.as_ref())?;
@@ -176,14 +177,15 @@ pub fn certificate(whole: Certificate) -> Certificate {
     shown
 }
 
-/// Labels are kept, because placement constraints refer to them. The list of stray data on the
-/// node's disk is cleared, because it reveals other people's volumes.
+/// Filters a node for a non-admin. Labels are kept, because placement constraints refer to them.
+/// The list of stray data on the node's disk is cleared, because it reveals other people's volumes.
 pub(super) fn node(mut view: NodeView) -> NodeView {
     view.node.data.strays.clear();
     view
 }
 
-/// The settings that decide how tasks are treated, without tokens, keys, labels and backups.
+/// Filters the cluster for a non-admin: keeps the settings that affect tasks, and removes tokens,
+/// keys, labels and backups.
 pub(super) fn cluster(cluster: Cluster) -> Cluster {
     let mut cluster = cluster.redacted();
     cluster.spec.labels.clear();

@@ -1,4 +1,4 @@
-//! What a deployer may do with volumes and their backups.
+//! Authorises a deployer's requests about volumes and their backups.
 //!
 //! Only admins can declare a primary node switched off or adopt existing data, since these make
 //! claims about a machine or refer to its paths.
@@ -66,7 +66,7 @@ pub(super) fn set_policy(
 pub(super) fn back_up(sight: Sight<'_>, request: &BackUpVolume) -> Result<(), Failure> {
     open(sight, request.volume_id)?;
     if request.applies_to_earlier {
-        return Err(needs_admin("`--apply-to-earlier` removes backups before their time"));
+        return Err(needs_admin("`--apply-to-earlier` removes backups before they expire"));
     }
     Ok(())
 }
@@ -79,24 +79,26 @@ pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(
         DataSource::Backup { .. } => Err(needs_admin(
             "unlike `shoal volume restore`, this request does not check whose backup it restores",
         )),
-        DataSource::Local(_) => Err(needs_admin("it takes data from the disk of a node")),
+        DataSource::Local(_) => {
+            Err(needs_admin("this request uses data directly from a node's disk"))
+        }
     }
 }
 
-/// The leader adds the other volumes in the group, and chooses the backups. [`check_restore`]
-/// checks those choices when they are written.
+/// Authorises a restore request. The leader later adds the other volumes in the group and chooses
+/// the backups, and [`check_restore`] checks those choices when they are written.
 pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), Failure> {
     let (source, target) = match &request.goal {
         Goal::Group(named) | Goal::Only(named) | Goal::Choice(named) => (named, named),
         Goal::Into { source, target } => (source, target),
-        Goal::All => return Err(needs_admin("it restores the volumes of all stacks")),
+        Goal::All => return Err(needs_admin("this request restores the volumes of all stacks")),
     };
     let source = record_of(sight, source)?;
     let stack = sight.state.stack_for_volume(&source);
     if sight.state.volume(source.id).is_none() && (stack.is_none() || !sight.sees(stack)) {
         let message = format!(
-            "permission denied: none of your stacks has a volume `{}`, and only an admin reads the backups of one \
-             that is gone: deploy its stack first",
+            "permission denied: none of your stacks has a volume `{}`, and only an admin can read \
+             the backups of a removed volume; deploy its stack first",
             source.name
         );
         return Err(Failure::new(ErrorCode::PermissionDenied, message));
@@ -114,7 +116,8 @@ pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), 
     Ok(())
 }
 
-/// The stored volume, or else a record with nothing but the name.
+/// Returns the stored volume if `named` has an id, or else a placeholder record that contains only
+/// the name.
 pub(super) fn record_of(sight: Sight<'_>, named: &NamedVolume) -> Result<Volume, Failure> {
     match named.id {
         Some(id) => sight.volume(id).cloned(),
@@ -153,8 +156,8 @@ pub(super) fn is_backup_of(
     has_name && known.iter().all(|volume| volume.stack() == Some(stack))
 }
 
-/// A manager's daemon needs the credentials to list the backups for the caller, and never shows
-/// them.
+/// Checks that the caller may use a backup repository. A manager's daemon uses the repository's
+/// credentials to list the backups for the caller, and never reveals them.
 pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Result<(), Failure> {
     sight.require_anywhere(Role::Deployer)?;
     let state = sight.state;
@@ -164,7 +167,8 @@ pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Resul
             .stack()
             .is_some_and(|stack| check_repository(sight, volume, stack, repository).is_ok())
     });
-    // After the volumes have been lost, only the service specs still refer to them.
+    // Also check the service specs, because only they still refer to the repository after the
+    // volumes have been lost.
     let declares_it = || {
         let own = state.live_services().filter(|service| is_own(service.stack()));
         let mut policies = own.flat_map(|service| service.spec.volumes.values());

@@ -47,15 +47,16 @@ fn creation(sight: Sight<'_>, object: &Object) -> Result<(), Failure> {
 
 fn change(sight: Sight<'_>, key: ObjectKey) -> Result<(), Failure> {
     match sight.state.get(key) {
-        // A virtual IP may take an unused block back from a node. The store refuses or ignores an
-        // unknown object.
+        // Lease changes are allowed, because allocating a virtual IP may reclaim an unused block
+        // from a node. Changes to unknown objects are left to the store, which rejects or ignores
+        // them.
         Some(Entity::Lease(_)) | None => Ok(()),
         Some(stored) => sight.require_deployer(stored.stack()),
     }
 }
 
-/// A request about one volume also changes the others of its group, and a restore may make new
-/// ones.
+/// Checks a write to a volume. A request about one volume also changes the other volumes in its
+/// group, and a restore may create new volumes.
 fn volume_change(sight: Sight<'_>, volume: &Volume) -> Result<(), Failure> {
     let stored = sight.state.volume(volume.id);
     let stack =
@@ -74,5 +75,5 @@ fn volume_change(sight: Sight<'_>, volume: &Volume) -> Result<(), Failure> {
 }
 
 fn beyond_stacks() -> Failure {
-    needs_admin("the change reaches beyond your stacks")
+    needs_admin("the change affects objects outside your stacks")
 }

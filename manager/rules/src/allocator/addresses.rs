@@ -1,4 +1,5 @@
-//! Addresses, network by network: those in the store, plus those allocated on top of it.
+//! Tracks the addresses in each network: those in the store, plus new allocations that are not
+//! stored yet.
 //!
 //! Each node uses addresses from blocks that it has leased, so that a new task changes nothing on
 //! other nodes. When no block is left, an unused address is moved from another node's lease. Blocks
@@ -212,12 +213,12 @@ struct Book<'a> {
     /// move between nodes. An entry may be outdated, but every node that can give up an address has
     /// one.
     rich: Option<BinaryHeap<(usize, Reverse<NodeId>)>>,
-    /// A node has spare addresses, but can't give them up because its lease has grown in this
-    /// draft.
+    /// Whether some node has spare addresses but can't give them up, because its lease has grown in
+    /// this draft.
     moves: bool,
     /// No unleased block is left. Within a draft, leased blocks are split but never freed.
     full: bool,
-    /// Leased or virtual ranges (first, last), computed on first use.
+    /// The ranges (first, last) of leased addresses and virtual IPs, computed on first use.
     occupied: Option<Occupied>,
 }
 
@@ -225,7 +226,7 @@ struct Book<'a> {
 #[derive(Debug, Clone, Default)]
 struct Occupied {
     stretches: BTreeSet<(u32, u32)>,
-    /// How many addresses the stretches hold.
+    /// The total number of addresses in the ranges.
     addresses: u64,
 }
 
@@ -373,7 +374,7 @@ impl Book<'_> {
         }
     }
 
-    /// An unleased block.
+    /// Returns a block that is not leased to any node.
     fn unleased(&mut self, node: NodeId) -> Option<Ipv4Net> {
         let network = self.network;
         let range = network.subnets.range;
@@ -521,14 +522,15 @@ impl Book<'_> {
         self.network.freed_vips.iter().copied().find(|address| !self.is_occupied(*address))
     }
 
-    /// Whether the address is leased or virtual.
+    /// Whether the address is leased or is a virtual IP.
     fn is_occupied(&mut self, address: Ipv4Addr) -> bool {
         let bits = address.to_bits();
         let below = self.occupied().stretches.range(..=(bits, u32::MAX)).next_back();
         below.is_some_and(|(_, last)| *last >= bits)
     }
 
-    /// The highest address that is neither leased nor virtual, and was not freed lately.
+    /// Returns the highest address that is not leased, not a virtual IP, and was not freed
+    /// recently.
     fn highest_free(&mut self) -> Option<Ipv4Addr> {
         let network = self.network;
         let (first, last) = ends(network.subnets.range);

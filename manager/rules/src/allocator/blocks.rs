@@ -1,4 +1,4 @@
-//! Arithmetic of blocks.
+//! Arithmetic on address blocks (CIDR ranges).
 
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
@@ -34,9 +34,10 @@ pub(super) fn without(block: Ipv4Net, hole: Ipv4Net) -> Vec<Ipv4Net> {
     halves.collect()
 }
 
-/// Returns the prefix length of a node's next block. The node has leased `own` addresses, all nodes
-/// together `leased`, and the range has `range`. Normally the block doubles the node's addresses.
-/// It is smaller once half of the range is leased, and a single address beyond three quarters.
+/// Returns the prefix length of a node's next block. `own` is the number of addresses leased to the
+/// node, `leased` the number leased to all nodes, and `range` the size of the range. Normally the
+/// block doubles the node's addresses. It is smaller once half of the range is leased, and a single
+/// address beyond three quarters.
 pub(super) fn next_block(own: u64, leased: u64, range: u64) -> u8 {
     if leased.saturating_mul(4) >= range.saturating_mul(3) {
         return SINGLE;

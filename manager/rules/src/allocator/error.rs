@@ -8,12 +8,12 @@ use std::net::Ipv4Addr;
 /// Why an allocation failed, in words that the user can act on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
-    /// A field of the request can't be met.
+    /// A field of the request has a value that can't be satisfied.
     #[error("`{field}`: {problem}")]
     Invalid {
         /// The field as Docker's API names it.
         field: String,
-        /// The value, what is wrong with it, and what would be right.
+        /// A description of the value, why it is invalid, and what would be valid.
         problem: String,
     },
     /// The subnet overlaps addresses that are in use.
@@ -33,9 +33,9 @@ pub enum AllocationError {
     )]
     NoSubnet {
         pools: String,
-        /// How long the prefix of a subnet is.
+        /// The prefix length of each subnet.
         prefix_len: u8,
-        /// Networks that exist.
+        /// The number of existing networks.
         networks: usize,
     },
     /// No IPv6 subnet is left under the cluster's prefix.
@@ -49,8 +49,8 @@ pub enum AllocationError {
     NoNetwork(NetworkId),
     /// The ingress network does not exist yet.
     #[error(
-        "there is no ingress network: it is created once the first node has its WireGuard key, \
-         or with `network create --ingress` if it was removed"
+        "there is no ingress network: it is created once the first node has its WireGuard key; if \
+         it was removed, recreate it with `network create --ingress`"
     )]
     NoIngress,
     /// Every address is in use.
@@ -68,7 +68,7 @@ pub enum AllocationError {
         usable: u64,
         /// The number of addresses that tasks and containers hold.
         endpoints: u64,
-        /// Nodes that have leases.
+        /// The number of nodes that have leases.
         nodes: usize,
         vips: u64,
         /// The number of addresses in leases of nodes that were removed.

@@ -19,7 +19,7 @@ pub(crate) const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
 /// every task that publishes a port and has no other network.
 const INGRESS_PREFIX_LEN: u8 = 20;
 
-/// Ranges that no container can have addresses of, with their names.
+/// The ranges from which a container can't be given an address, each with its name.
 const UNUSABLE: [(Ipv4Net, &str); 5] = [
     (Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8), "this host"),
     (Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8), "loopback"),
@@ -99,7 +99,7 @@ fn placeholder(state: &State, taken: &[UsedRange]) -> Result<Subnets, Allocation
 type Ipv4Request<'a> = Option<(Ipv4Net, &'a IpamConfig)>;
 type Ipv6Request<'a> = Option<(Ipv6Net, &'a IpamConfig)>;
 
-/// The user's request, by family: at most one subnet of each.
+/// Splits the requested subnets by address family, allowing at most one subnet per family.
 fn requested_subnets(
     spec: &NetworkSpec,
 ) -> Result<(Ipv4Request<'_>, Ipv6Request<'_>), AllocationError> {

@@ -60,8 +60,9 @@ fn check_spec(
         return Ok(());
     }
     Err(Failure::precondition(format!(
-        "version {number} can't be restored, because no node that is up still has its image of service \
-         `{}`: choose another version with `--to`, or check that code out and deploy it",
+        "version {number} can't be restored, because no running node still has that version's \
+         image for service `{}`: choose another version with `--to`, or check out that version's \
+         source code and deploy it",
         spec.name
     )))
 }

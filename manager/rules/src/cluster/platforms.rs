@@ -44,7 +44,7 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
                 if wanted.may_move && is_roomier(state, id, caller, measured) =>
             {
                 plan.warnings.push(format!(
-                    "it is built on node `{name}`, because node `{}` has little free memory",
+                    "the image is built on node `{name}`, because node `{}` has little free memory",
                     state.node_name(caller)
                 ));
                 BuildSite::Node { id, name }
@@ -60,7 +60,7 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
         match &part.site {
             BuildSite::Foreign { lack } if has_other && demand == Demand::Useful => {
                 plan.warnings.push(format!(
-                    "it is not built for {}, so such nodes get no tasks: {lack}",
+                    "the image is not built for {}, so nodes of that platform get no tasks: {lack}",
                     part.platform
                 ));
             }
@@ -75,7 +75,8 @@ pub(crate) fn plan_build(state: &State, caller: NodeId, wanted: &WantedBuild) ->
     plan
 }
 
-/// Whether `own` has too little free memory for a build, and `other` is known to have clearly more.
+/// Whether the node `own` has too little free memory for a build, and the node `other` is known to
+/// have clearly more.
 fn is_roomier(state: &State, other: NodeId, own: NodeId, measured: Option<i64>) -> bool {
     let is_open = |node: &Node| node.takes_tasks() && node.disk_shortage().is_none();
     let spares = capacity::spare(state, other).zip(capacity::spare(state, own));
@@ -86,7 +87,8 @@ fn is_roomier(state: &State, other: NodeId, own: NodeId, measured: Option<i64>) 
         })
 }
 
-/// The platforms in the user's order, or else sorted.
+/// Returns the platforms to build for, each with its `Demand`. They are in the order that the user
+/// specified, or else sorted.
 fn demands(state: &State, wanted: &WantedBuild) -> Vec<(Platform, Demand)> {
     if !wanted.platforms.is_empty() {
         return wanted.platforms.iter().map(|named| (named.clone(), Demand::Required)).collect();
@@ -147,12 +149,12 @@ fn site(state: &State, platform: &Platform, need: i64) -> BuildSite {
             format!("node `{}`, which builds for {platform}, is not ready", node.display_name())
         }
         (None, Some(node)) => format!(
-            "only workers are {platform}, and a worker builds only if you trust it with your sources and build \
-             secrets: `shoal node update --label-add {BUILDER_LABEL}=true {}`",
+            "only worker nodes run {platform}; to trust a worker with your sources and build \
+             secrets and let it build, run `shoal node update --label-add {BUILDER_LABEL}=true {}`",
             node.display_name()
         ),
         (None, None) => format!(
-            "no node is {platform}; the cluster has {}",
+            "no node has the platform {platform}; the cluster has {}",
             platforms_of(state.nodes().map(|node| &**node))
         ),
     };
@@ -179,8 +181,9 @@ pub(crate) fn warning(
         let first = nodes.first()?.platform();
         return nodes.iter().any(|node| node.platform() != first).then(|| {
             format!(
-                "the platforms of the image of `{name}` are not known, and its tasks may go to {}: if the image lacks \
-                 one of them, use a constraint such as `node.platform.arch==amd64`",
+                "the platforms of the image of `{name}` are not known, and its tasks may be \
+                 scheduled on {}; if the image does not support one of these platforms, use a \
+                 constraint such as `node.platform.arch==amd64`",
                 platforms_of(nodes.iter().copied())
             )
         });
@@ -260,8 +263,9 @@ mod tests {
     use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
     use shoal_model::{ClusterSpec, NodeDescription, NodeRole, Timestamp, testing};
 
-    /// `arm64:M` is a manager of that architecture, `W` a worker, `B` a worker that builds, `D`
-    /// such a one that is down. The nodes are named 1, 2 and so on.
+    /// Builds a cluster from words such as `arm64:M`, an architecture and a role. `M` is a manager,
+    /// `W` a worker, `B` a worker that builds, and `D` a building worker that is down. The nodes
+    /// are named 1, 2 and so on.
     fn cluster(nodes: &str) -> State {
         let mut objects = vec![Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())))];
         for (word, number) in nodes.split(' ').zip(1_u8..) {

@@ -1,4 +1,4 @@
-//! Which nodes are to blame for the broken paths of the mesh.
+//! Determines which nodes are responsible for broken network paths in the mesh.
 
 use shoal_model::NodeId;
 use shoal_store::{State, holds_node};

@@ -56,7 +56,8 @@ pub(super) fn of_cluster(
     ]
 }
 
-/// `argument` is how suggested commands refer to the volume.
+/// Returns the findings about a volume's backups. `argument` is how suggested commands refer to the
+/// volume.
 pub(super) fn of_volume(
     inputs: &Inputs<'_>,
     subject: &Protected<'_>,
@@ -126,8 +127,8 @@ pub(super) fn not_backed_up(
         ("the volume is not backed up", "--to URL")
     };
     let reason = sentence!(
-        "service `{service}` writes volume `{volume}` on {place}, and {lack}; for a cache, \
-         write `x-backup: off` under the volume",
+        "service `{service}` writes to volume `{volume}` on {place}, and {lack}; if it is only a \
+         cache, set `x-backup: off` on the volume",
         lack,
         service,
         volume,
@@ -163,7 +164,7 @@ fn gets_backups(volume: &Volume, now: Timestamp) -> bool {
         || terms::pause(policy.schedule.as_ref(), now) < SCHEDULED_PAUSE_MAX
 }
 
-/// Tells the admins that a volume gets weaker backups than they may think.
+/// Reports that a volume gets weaker backups than the admins may expect.
 pub(super) fn reduced(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
     let at = volume.status.reduced_from.as_ref()?.ended_at?;
     let argument = &volume_argument(inputs.state, volume);
@@ -173,9 +174,9 @@ pub(super) fn reduced(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Op
     let is_new = volume.status.earlier_terms.is_empty();
     let model = if is_new { "for the stack's other volumes" } else { "they were" };
     let reason = sentence!(
-        "the backups of volume `{volume}` were {how} at {time}, by settings that a deployer \
-         contributed to; set them as {model}, or accept the change as an admin with `shoal volume \
-         backup {argument} --accept`",
+        "the backups of volume `{volume}` were {how} at {time}, by settings that came at least \
+         partly from a deployer; configure them as {model}, or accept the change as an admin with \
+         `shoal volume backup {argument} --accept`",
         volume,
         how,
         model,
@@ -226,9 +227,9 @@ impl Protected<'_> {
 
     fn orphaned(&self, argument: &Sentence) -> Finding {
         let reason = sentence!(
-            "the backups of {what} fail, because no service uses it any more, and their `before` \
-             command needs a task to run in; you can turn them off, which keeps the backups that \
-             exist",
+            "the backups of {what} fail, because their `before` command needs a task and no \
+             service uses the volume any more; you can turn the backups off without losing the \
+             existing ones",
             what = self.what
         );
         let command = sentence!("shoal volume backup {argument} --off", argument);
@@ -348,8 +349,8 @@ impl Protected<'_> {
         let mut why = "";
         let reason = if !bare.is_empty() {
             sentence!(
-                "{what} is backed up without {bare}, which its task writes too; back that up as \
-                 well, or {apart}",
+                "{what} is backed up without {bare}, which the same task also writes to; back up \
+                 all of these volumes, or {apart}",
                 what,
                 bare,
                 apart
@@ -389,9 +390,9 @@ impl Protected<'_> {
             return None;
         }
         let reason = sentence!(
-            "the last backup of {what} has paused its tasks for more than half of `--max-pause` \
-             ({limit}), the limit at which backups fail; enable file system snapshots with `shoal \
-             volume update {argument} --snapshots --size SIZE`",
+            "the last backup of {what} paused its tasks for more than half of `--max-pause` \
+             ({limit}); backups fail when they reach that limit. Enable file system snapshots \
+             with `shoal volume update {argument} --snapshots --size SIZE`",
             what = self.what,
             limit = Sentence::public(format!("{limit:?}")),
             argument

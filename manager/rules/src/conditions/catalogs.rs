@@ -19,15 +19,15 @@ pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) ->
     let is_original_alive =
         catalogs.any(|catalog| catalog.inventory.unknown.is_some_and(|found| found.newest_at > at));
     let advice = if is_original_alive {
-        "the original cluster has made backups since then, so do not run `shoal swarm backup \
-         --accept` here unless you have switched it off for good"
+        "the original cluster has created backups since then, so do not run `shoal swarm backup \
+         --accept` here unless you have shut the original down permanently"
     } else {
         "if the original cluster is gone for good, mark this one as production with `shoal swarm \
          backup --accept`"
     };
     let reason = sentence!(
-        "this cluster was restored at {time} and may be a recovery drill, so it creates backups \
-         but deletes none; {advice}",
+        "this cluster was restored at {time} and may be a disaster recovery drill, so it creates \
+         backups but does not delete any; {advice}",
         time = Sentence::public(at.format("%F %R UTC")),
         advice
     );
@@ -35,7 +35,8 @@ pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) ->
     has_backups.then(|| about.warning(Kind::ClusterRestored, &reason, &command))
 }
 
-/// `argument` is how suggested commands refer to the volume. There is none for the cluster's state.
+/// Reports differences between a repository and the backup catalog. `argument` is how suggested
+/// commands refer to the volume, and is `None` for backups of the cluster's state.
 pub(super) fn differences(
     inputs: &Inputs<'_>,
     subject: &Protected<'_>,
@@ -49,7 +50,8 @@ pub(super) fn differences(
         None => sentence!("{command} --check", command = subject.command),
     };
     let warning = |kind, reason: Sentence| subject.about.warning(kind, &reason, &look);
-    // A restored state can't know the backups that were made after it.
+    // In a restored cluster, only report unknown backups that were made after the restore. The
+    // restored state can't know the backups that were made between its own backup and the restore.
     let restored_at = inputs.state.cluster().and_then(|cluster| cluster.spec.restored_at());
     let unknown = inventory.unknown.filter(|found| Some(found.newest_at) > restored_at);
     let unknown = unknown.map(|found| {
@@ -77,9 +79,9 @@ fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sent
         None => Sentence::public("shoal swarm restore --from URL"),
     };
     sentence!(
-        "the repository of {what} has {found} that this cluster has no record of, so a machine \
-         was reverted to a snapshot, or a clone of it is running; switch off any clone, restore \
-         that data with `{restore} --snapshot {newest}` if you need it, and then run `{command} \
+        "the repository of {what} has {found} that this cluster has no record of: a machine was \
+         reverted to a snapshot, or a clone of it is running. Power off any clone, restore that \
+         data with `{restore} --snapshot {newest}` if you need it, and then run `{command} \
          --accept`",
         what = subject.what,
         found = Sentence::public(found.to_string()),
@@ -92,8 +94,8 @@ fn unremembered(subject: &Protected<'_>, found: Sighting, argument: Option<&Sent
 fn of_original(subject: &Protected<'_>, found: Sighting) -> Sentence {
     sentence!(
         "the repository of {what} has {found} that this restored cluster has no record of, so the \
-         original cluster kept running; that is expected in a recovery drill, but after a real \
-         loss it means that the repository has newer data than this cluster",
+         original cluster kept running. This is expected in a disaster recovery drill; after a \
+         real disaster, it means that the repository has newer data than this cluster",
         what = subject.what,
         found = Sentence::public(found.to_string())
     )
@@ -115,7 +117,7 @@ fn reverted(subject: &Protected<'_>, found: Sighting, argument: &Sentence) -> Se
 fn drilled(subject: &Protected<'_>, found: Sighting) -> Sentence {
     sentence!(
         "the repository of {what} has {found} from another cluster that was restored from this \
-         one's state, as in a recovery drill",
+         cluster's state, as in a disaster recovery drill",
         what = subject.what,
         found = Sentence::public(found.to_string())
     )
@@ -123,7 +125,7 @@ fn drilled(subject: &Protected<'_>, found: Sighting) -> Sentence {
 
 fn gone(subject: &Protected<'_>, lost: Sighting) -> Sentence {
     sentence!(
-        "the repository of {what} lacks {lost} that this cluster has made and not removed; \
+        "the repository of {what} is missing {lost} that this cluster created and did not remove; \
          recover the files and run `{command} --check`, or accept the loss with `{command} \
          --accept`",
         what = subject.what,

@@ -15,7 +15,7 @@ use shoal_model::task::priority::Shortage;
 use shoal_model::{NodeId, Service, Task, TaskState, Timestamp, Volume};
 use shoal_store::slot_of;
 
-/// The kinds that say that replicas do not serve.
+/// The condition kinds that report that replicas are not serving.
 pub(super) const OUTAGES: [Kind; 2] = [Kind::ReplicasMissing, Kind::CrashLoop];
 
 /// Whether the condition says that no replica of its service serves.
@@ -23,7 +23,7 @@ pub(super) fn is_outage(condition: &Condition) -> bool {
     OUTAGES.contains(&condition.kind) && condition.severity == Severity::Critical
 }
 
-/// Completes the causes of all findings of one subject.
+/// Fills in the missing causes of all findings of one subject.
 pub(super) fn link(inputs: &Inputs<'_>, subject: Subject, findings: &mut [Finding]) {
     let mut all = Vec::from_iter(findings.iter_mut().map(|finding| &mut finding.condition));
     for condition in &mut all {
@@ -55,7 +55,8 @@ pub(super) fn dead_dependency<'a>(
     })
 }
 
-/// A cause that does not depend on the subject's other findings.
+/// Returns the condition's cause, if it has one that does not depend on the subject's other
+/// findings.
 fn outer_cause(inputs: &Inputs<'_>, condition: &Condition) -> Option<Cause> {
     let state = inputs.state;
     match (condition.subject, condition.kind) {
@@ -121,8 +122,9 @@ fn of_service(inputs: &Inputs<'_>, service: &Service, condition: &Condition) -> 
     }
 }
 
-/// A disk can be nearly full for weeks. So it is blamed only for crashes of a service with data
-/// that begin soon after the shortage, and only if the service was not changed in between.
+/// Returns a full disk as the cause, but only for crashes of a service with data that begin soon
+/// after the disk shortage, and only if the service was not changed in between. The rule is strict
+/// because a disk can be nearly full for weeks.
 fn filled_disk(
     inputs: &Inputs<'_>,
     service: &Service,
@@ -229,8 +231,8 @@ fn predates_node_trouble(inputs: &Inputs<'_>, effect: &Condition, cause: Cause) 
         && root.is_some_and(|root| predates(inputs, effect, root))
 }
 
-/// An effect may be noticed a little before its cause: a node is not declared down at once, and a
-/// crash loop takes three crashes.
+/// Whether `effect` began clearly before `cause`. An effect may be noticed a little before its
+/// cause, because a node is not declared down at once, and a crash loop takes three crashes.
 fn predates(inputs: &Inputs<'_>, effect: &Condition, cause: &Condition) -> bool {
     let down_limit = inputs.state.cluster().map(|cluster| cluster.heartbeats().down_limit);
     let lead = if cause.kind == Kind::CrashLoop { 3 * GRACE } else { GRACE };

@@ -23,8 +23,8 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
         Some(Choice::Open | Choice::Rejected) => format!("{word} is kept out"),
     });
     let reason = format!(
-        "node `{}` exists on more than one machine: {}. Choose one; `shoal leave --force` on the \
-         one that is kept out makes it a standalone machine",
+        "node `{}` exists on more than one machine: {}. Choose one; then run `shoal leave \
+         --force` on the machine that is kept out to make it standalone",
         about.name,
         listed(roles)
     );
@@ -41,9 +41,9 @@ pub(super) fn of_moved_manager(inputs: &Inputs<'_>, node: &Node) -> Option<Findi
         node.manager.as_ref().filter(|_| is_alone && node.status.state == NodeState::Down)?;
     let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
     let reason = format!(
-        "node `{}` runs, but does not answer at its address {}. If this machine has a new \
-         address, and is not the clone of a server that still runs, specify the current addresses \
-         of all nodes",
+        "node `{}` is running, but does not respond at its address {}. If this machine has a new \
+         address, and is not a clone of a server that is still running, specify the current \
+         addresses of all nodes",
         about.name,
         manager.addr.ip()
     );

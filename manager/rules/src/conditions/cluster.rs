@@ -51,7 +51,8 @@ fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
 }
 
-/// Only reports from current managers count, because a demoted manager can't withdraw its report.
+/// Reports managers that have problems with audit records. Only reports from current managers
+/// count, because a demoted manager can't withdraw its report.
 fn failing_audit(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let mut troubles = Vec::new();
     for (node_id, trouble) in &cluster.audit.keepers {
@@ -71,7 +72,8 @@ fn failing_audit(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Optio
     is_failing.then(|| about.plain_warning(Kind::AuditFailing, &reason, "shoal audit status"))
 }
 
-/// A cluster with a single manager is the user's choice, so that is never reported.
+/// Reports a fragile quorum. A cluster with a single manager is the user's choice, so it is never
+/// reported.
 fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let voters = || inputs.memory.members.iter().filter(|member| member.voter);
     let missing: Vec<_> =
@@ -81,8 +83,9 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     if missing.is_empty() && all < 3 && !learners.is_empty() {
         let names = learners.iter().map(|member| inputs.state.node_name(member.node_id));
         let reason = format!(
-            "there is no vote for {}, so one failure can lose the quorum: a new manager gets its vote only once it answers the \
-             leader quickly. If it is far away, demote it or raise `--election-tick`",
+            "{} can't vote yet, so one failure can lose the quorum. A new manager becomes a voter \
+             only once it responds to the leader quickly; if its network latency is high, demote \
+             it or raise `--election-tick`",
             listed(names.map(|name| format!("`{name}`")))
         );
         return Some(
@@ -100,7 +103,8 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let is_planned =
         |id: &NodeId| inputs.state.node(*id).is_some_and(|node| is_restarting(inputs, node));
     let reason = format!(
-        "there is no answer from {}, so only {} of {all} managers are left, and one more failure loses the quorum",
+        "there is no response from {}, so only {} of {all} managers are left; one more failure \
+         loses the quorum",
         listed(missing.iter().map(|id| format!("`{}`", inputs.state.node_name(*id)))),
         all - missing.len()
     );
@@ -109,7 +113,8 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_GRACE))
 }
 
-/// All broken paths share one condition, since one closed port breaks the path to every other node.
+/// Reports broken network paths between nodes. All of them share one condition, since one closed
+/// port breaks the path to every other node.
 fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let is_up =
         |id: &NodeId| inputs.state.ready_node(*id).is_some_and(|node| !is_restarting(inputs, node));
@@ -130,7 +135,8 @@ fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option
     Some(finding.caused_by(Some(Cause::MeshPathBroken)).after(grace))
 }
 
-/// All affected nodes share one condition, since they usually fail on the same change.
+/// Reports nodes whose network state is out of date. All affected nodes share one condition, since
+/// they usually fail on the same change.
 fn stale_network(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let nodes = inputs.memory.stale.iter().filter_map(|id| inputs.state.ready_node(*id));
     let nodes = nodes.filter(|node| !is_restarting(inputs, node));
@@ -206,7 +212,7 @@ clones::of_node(inputs, node),
             absent("is down", "shoal machine replace --help")
         }),
         node.disk_shortage().map(|shortage| {
-            let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
+            let reason = format!("node `{name}` is {shortage}, and accepts no new tasks");
             about.plain_warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))
         }),
         is_short_of_memory.then(|| {
@@ -226,8 +232,9 @@ files_set_aside(inputs, &about, node),
     ]
 }
 
-/// The copies may belong to any stack, so their names go only into the excerpt, not the reason. A
-/// standby that was replaced while it was unreachable also has such a copy, which is only a notice.
+/// Reports copies on a node that the cluster does not know. They may belong to any stack, so their
+/// names go only into the excerpt, not the reason. A standby that was replaced while it was
+/// unreachable also has such a copy, which only causes a notice.
 fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
     let copies = node.data.strays.iter().filter_map(|found| {
         let (id, _) = found.marker.filter(|(_, epoch)| *epoch == UNKNOWN_COPY_EPOCH)?;
@@ -239,8 +246,8 @@ fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fin
     }
     let are_replaced = volumes.iter().all(|it| it.is_some_and(|it| !it.status.copies.is_empty()));
     let reason = format!(
-        "node `{}` has retained a standby copy that the cluster had no record of. Use it with \
-         `shoal volume adopt VOLUME --from COPY`, or run `shoal volume rm COPY` on that node",
+        "node `{}` has kept a standby copy that the cluster had no record of. Use it with `shoal \
+         volume adopt VOLUME --from COPY`, or remove it with `shoal volume rm COPY` on that node",
         about.name
     );
     let finding = about.plain_warning(Kind::CopyUnknown, &reason, "shoal volume ls --cluster");
@@ -286,8 +293,8 @@ fn unfinished_move(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fi
     let project = &Sentence::owned(name.clone(), Some(name.as_str()));
     let reason = sentence!(
         "a migration from Docker has stopped `{project}`, but has not deployed it; unless the \
-         migration is still running, repeat it in the project's directory, or go back with `shoal \
-         stack rm --back-to-docker {project}`",
+         migration is still running, repeat it in the project's directory, or return to Docker \
+         with `shoal stack rm --back-to-docker {project}`",
         project
     );
     let command = sentence!("shoal deploy --from-docker --project-name {project}", project);

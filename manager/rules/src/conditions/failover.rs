@@ -11,7 +11,8 @@ use std::time::Duration;
 /// How long a standby may take to get a release's images before that is reported.
 const IMAGES_GRACE: Duration = Duration::from_secs(5 * 60);
 
-/// `argument` is how suggested commands refer to the volume.
+/// Returns the failover findings of a volume. `argument` is how suggested commands refer to the
+/// volume.
 pub(super) fn of(
     inputs: &Inputs<'_>,
     about: &About,
@@ -40,13 +41,15 @@ fn in_doubt(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Findi
     );
     let finding =
         about.warning(Kind::VolumeInDoubt, &reason, &Sentence::public("shoal volume ls --cluster"));
-    // The nodes of a recovered cluster need a moment to find their manager.
+    // Use a grace period, because the nodes of a recovered cluster need a moment to find their
+    // manager. A conflict that blocks tasks is reported at once.
     let grace = if warning.is_conflict && is_held { Duration::ZERO } else { GRACE };
     let tasks_wait = is_held || volume.status.is_data_missing;
     Some(finding.graded(Severity::Critical, tasks_wait && warning.is_conflict).after(grace))
 }
 
-/// A group gets one condition, on its first volume that has copies.
+/// Reports a consistency group whose volumes a failover would not recover to the same point in
+/// time. The group gets one condition, on its first volume that has copies.
 fn split_copies(
     inputs: &Inputs<'_>,
     about: &About,
@@ -75,14 +78,17 @@ fn split_copies(
         others.iter().chain([&volume]).all(|member| member.whole_copies().next().is_some());
     let has_instant =
         volume.whole_copies().any(|(id, _)| failover::instant(inputs.state, volume, id).is_some());
-    let reason = sentence!("{start}, as no node has a copy of each from the same instant", start);
+    let reason = sentence!(
+        "{start}, as no node has standby copies of all of them from the same instant",
+        start
+    );
     (is_copied && !has_instant)
         .then(|| about.warning(Kind::CopiesSplit, &reason, command).after(MINUTE))
 }
 
-/// A volume is expected to be unable to fail over during an operation and before its first copy is
-/// complete, so that is not reported. A primary node that was reverted to a snapshot has its own
-/// condition.
+/// Reports a volume in use that can't fail over automatically. That is expected during an operation
+/// and before the first copy is complete, so those cases are not reported. A primary node that was
+/// reverted to a snapshot has its own condition.
 fn not_armed(
     inputs: &Inputs<'_>,
     about: &About,

@@ -105,8 +105,8 @@ fn abort(state: &State, service: &Service) -> Cure {
     if goes_with_stack { Cure::AbortDeployment } else { Cure::AbortUpdate }
 }
 
-/// A backup that is too small has no suggested fix: another backup would only bring a good one
-/// closer to expiry.
+/// Returns the suggested fix for a volume's condition. There is none for a backup that is too
+/// small, because another backup would only bring a good one closer to expiry.
 fn of_volume(state: &State, volume: &Volume, kind: Kind) -> Option<Cure> {
     let status = &volume.status;
     let is_reachable = status.operation.is_none() && backup_obstacle(state, volume).is_none();
@@ -140,8 +140,8 @@ fn can_share_an_instant(state: &State, volume: &Volume) -> bool {
         && others.all(|other| other.policy.backup.is_some())
 }
 
-/// Only a certificate that the cluster orders itself can be renewed, and that helps only while an
-/// order waits after a failure.
+/// Returns the suggested fix for a certificate's condition. Only a certificate that the cluster
+/// orders itself can be renewed, and renewing helps only while an order waits after a failure.
 fn of_certificate(certificate: &Certificate) -> Option<Cure> {
     let is_ordered =
         matches!(certificate.source, CertificateSource::Acme(_) | CertificateSource::Local);

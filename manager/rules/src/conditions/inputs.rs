@@ -40,7 +40,7 @@ pub struct Memory {
     pub members: Vec<Member>,
     /// For each connected node, the peers that do not answer its probes.
     pub suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// The nodes that have left a change of their network state unapplied for some seconds.
+    /// The nodes that have failed to apply a change of their network state for several seconds.
     pub stale: BTreeSet<NodeId>,
     pub ingress: IngressFindings,
     pub lookups: Arc<Lookups>,
@@ -84,9 +84,9 @@ pub(super) struct About {
 /// Describes the object being backed up, for use in the texts of its conditions.
 pub(super) struct Protected<'a> {
     pub(super) about: &'a About,
-    /// Such as "volume `data` on `node`".
+    /// A description of the object, such as "volume `data` on `node`".
     pub(super) what: &'a Sentence,
-    /// The command that backs it up.
+    /// The command that backs up the object.
     pub(super) command: &'a Sentence,
     /// Whether the node that would make the backup is down.
     pub(super) is_node_down: bool,

@@ -81,8 +81,8 @@ fn failed_run(
     })
 }
 
-/// Reported only if no task of the job makes progress. Tasks that wait while others run are just
-/// waiting for capacity.
+/// Reports a job that can't start, but only if none of its tasks makes progress. Tasks that wait
+/// while others run are just waiting for capacity.
 fn blocked(inputs: &Inputs<'_>, about: &About, places: &[ReplicaTasks<'_>]) -> Option<Finding> {
     let live =
         |place: &&ReplicaTasks<'_>| place.wanted().any(|task| !task.status.state.is_terminal());
@@ -147,7 +147,7 @@ fn missed_run(
     let has_lost_one = schedule.next_after(run.due).is_some_and(|next| next <= started_at);
     let is_late = delay > DELAY_MAX || (has_lost_one && delay > ELECTION);
     let what = sentence!(
-        "did not run at {due}, but only when the cluster had a leader again",
+        "did not run at {due}; it started late, once the cluster had a leader again",
         due = Sentence::public(due)
     );
     (is_late && !was_queued && run.request.is_none())

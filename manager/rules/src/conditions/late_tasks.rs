@@ -43,7 +43,7 @@ fn is_being_released(state: &State, service: &Service) -> bool {
         || stack.is_some_and(|stack| stack.current.state.is_running())
 }
 
-/// Whether the task is new and has never served, and does not just wait for its turn.
+/// Whether the task is new, has never served, and is not merely waiting for its turn in the update.
 fn is_awaited(state: &State, service: &Service, task: &Task) -> bool {
     let status = &task.status;
     let is_in_the_way = |other: &Task| {

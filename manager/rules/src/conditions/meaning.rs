@@ -11,7 +11,10 @@ pub const fn meaning(condition: &Condition) -> &'static str {
     use Severity::{Critical, Notice};
     match (condition.kind, condition.severity, condition.subject) {
         (Kind::QuorumLost, ..) => {
-            "Tasks on the missing machines may be down, and nothing is replaced, deployed or backed up until most managers are back. Other tasks keep running, unless they are set to stop when they are cut off. A machine that reboots meanwhile serves no routes."
+            "Tasks on the missing machines may be down, and nothing is replaced, deployed or \
+             backed up until a majority of the managers is back. Other tasks keep running, unless \
+             they are set to stop during a network partition. A machine that reboots meanwhile \
+             serves no routes."
         }
         (Kind::QuorumFragile, ..) => {
             "This alone does not affect users or data. If one more manager fails, nothing can be deployed or moved until it is back."
@@ -20,22 +23,27 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This is probably intended. The node runs no tasks, and any volumes on it are out of reach."
         }
         (Kind::NodeDown, Critical, _) => {
-            "No node reaches the only manager, so nothing is deployed or backed up. The data on its disk is intact, and the machine need not be replaced."
+            "No node can reach the only manager, so nothing is deployed or backed up. The data on \
+             its disk is intact, and the machine does not need to be replaced."
         }
         (Kind::NodeDown, ..) => {
             "Its tasks move to other nodes where they fit. Tasks whose volumes are on it wait until you start the machine or replace it with `shoal machine replace`, unless those volumes fail over."
         }
         (Kind::DiskLow, ..) => {
-            "What runs there keeps running. If the disk fills up, databases on it can no longer write."
+            "Containers on this node keep running. If the disk fills up, databases on it can no \
+             longer write."
         }
         (Kind::DiskFilled, ..) => {
-            "The remaining disk space is reserved for data. A task that was stopped starts again with empty files. What was left running can still fill the disk, and then databases can no longer write."
+            "The remaining disk space is reserved for data. A task that was stopped starts again \
+             with empty files. Containers that were left running can still fill the disk, and \
+             then databases can no longer write."
         }
         (Kind::MemoryLow, ..) => {
             "Requests may be slower, and the kernel may soon kill a process on this machine."
         }
         (Kind::NetworkStale, ..) => {
-            "These nodes may send requests to tasks that are gone, and releases that need them wait. Stored data is not affected."
+            "These nodes may send requests to tasks that no longer exist, and releases that \
+             depend on these nodes have to wait. Stored data is not affected."
         }
         (Kind::MeshPathBroken, ..) => {
             "Tasks on these nodes can't reach each other, so some requests may fail. Stored data is not affected."
@@ -45,16 +53,20 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         }
         (Kind::ReplicasMissing, ..) => "The other replicas still serve, but they carry more load.",
         (Kind::CrashLoop, _, Subject::Container(_)) => {
-            "It is started again after each crash, and serves nobody in between. Its volumes are kept."
+            "The container is restarted after each crash, and serves no requests in between. Its \
+             volumes are kept."
         }
         (Kind::CrashLoop, Critical, _) => {
-            "No replica stays up, so its work is not done, and any users or services that need it get errors. No stored data is deleted."
+            "No replica stays up, so users and other services that need this service get errors, \
+             and its work is not done. No stored data is deleted."
         }
         (Kind::CrashLoop, ..) => {
-            "The task is started again after each crash, and the work that it was doing is cut off. No stored data is deleted."
+            "The task is restarted after each crash, and any work in progress is interrupted. No \
+             stored data is deleted."
         }
         (Kind::OutOfMemory, ..) => {
-            "Its open requests failed, and what it had not yet written was lost. This can happen again until it gets more memory or needs less."
+            "Requests in progress failed, and data that was not yet written was lost. This can \
+             happen again until the container gets more memory or needs less."
         }
         (Kind::UpdateStuck, ..) => {
             "The new version is not fully live. If any replica was not updated yet, it keeps the old version."
@@ -65,30 +77,36 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         (Kind::UpdateRolledBack, ..) => {
             "Services that were rolled back run their previous version, until you fix the problem and deploy again. A rollback does not undo what the new version or a migration has written."
         }
-        (Kind::JobFailed, ..) => "Its work was not done, or only in part.",
+        (Kind::JobFailed, ..) => "The job's work was not done, or was done only in part.",
         (Kind::JobHanging, ..) => {
-            "Its work is not getting done, and later runs may have to wait or be skipped."
+            "The job is not completing its work, and later runs may have to wait or be skipped."
         }
-        (Kind::JobMissed, ..) => "Its work was not done at the scheduled time.",
+        (Kind::JobMissed, ..) => "The job's work was not done at the scheduled time.",
         (Kind::CertificateNotRenewed, Critical, _) => {
             "The certificate has expired or is about to, and browsers then refuse the site."
         }
         (Kind::CertificateNotRenewed, ..) => {
-            "Browsers refuse the site whenever it has no valid certificate. One that it already has works until it expires."
+            "Browsers refuse the site whenever it has no valid certificate. An existing \
+             certificate works until it expires."
         }
         (Kind::BackupLate, ..) => {
             "This alone does not affect users, but data written since the last successful backup is not backed up."
         }
         (Kind::CopyLate, ..) => {
-            "This alone does not affect users, but a failover could lose more recent writes than you planned for, or find no copy."
+            "This alone does not affect users, but a failover could lose more recent writes than \
+             you planned for, or find no standby copy."
         }
         (Kind::AlertsUndelivered, ..) => {
-            "You may not hear of other problems. The alerts are kept, and sent when the receiver works again."
+            "You may not be notified of other problems. The alerts are queued, and sent when the \
+             receiver works again."
         }
         (Kind::Disconnected, ..) => {
-            "This machine gets no changes from the cluster, which may start its tasks on other nodes."
+            "This machine receives no changes from the cluster. The cluster may start this \
+             machine's tasks on other nodes."
         }
-        (Kind::Unhealthy, ..) => "It keeps running, but probably does not serve.",
+        (Kind::Unhealthy, ..) => {
+            "The container keeps running, but probably does not serve requests."
+        }
         (Kind::AutomationStalled, ..) => {
             "The service keeps running as it is, but autoscaling or automatic image updates may not work."
         }
@@ -99,13 +117,14 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This alone does not affect users now. If the volume's node fails, its service stays down until somebody acts."
         }
         (Kind::WritesSetAside, ..) => {
-            "The service continues without those writes. They are kept in a retained volume on the old node."
+            "The service continues without those writes. They are kept in a separate, retained \
+             volume on the old node."
         }
         (Kind::RehearsalFailed, ..) => {
             "This alone does not affect users, but it is not verified that the latest backup can be restored."
         }
         (Kind::VolumeDataMissing, ..) => {
-            "No task can start with this volume. Shoal does not put an empty one in its place."
+            "No task can start with this volume. Shoal does not replace it with an empty volume."
         }
         (Kind::VolumeRoomLow, ..) => {
             "If the space runs out, writes to the volume or to its standby copy fail."
@@ -114,7 +133,8 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "The service may be down until you choose which data to use. No data is deleted meanwhile."
         }
         (Kind::VolumeInDoubt, ..) => {
-            "A disk may have newer data than the cluster knows of. No data is deleted meanwhile."
+            "A disk may have newer data than the cluster has on record. No data is deleted \
+             meanwhile."
         }
         (Kind::RepositoryDamaged, ..) => {
             "The live data is not affected, but a restore from this repository may fail."
@@ -126,19 +146,24 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This cluster never removes those backups, and restores one only if you name it."
         }
         (Kind::BackupsUnknown, ..) => {
-            "The live data may lack what those backups have. They are not removed meanwhile."
+            "Those backups may contain data that the live data lacks. They are not removed \
+             meanwhile."
         }
         (Kind::BackupsMissing, ..) => {
-            "The live data is not affected, but something else deletes from the repository. No backup is removed meanwhile."
+            "The live data is not affected, but something other than this cluster is deleting \
+             from the repository. No backup is removed meanwhile."
         }
         (Kind::BackupsReduced, ..) => {
-            "The backups that exist stay, but newer data may get none. If nobody intended that, a deployer's login may have been stolen."
+            "Existing backups are kept, but newer data may not be backed up. If nobody intended \
+             this, a deployer's login may have been stolen."
         }
         (Kind::ClusterRestored, ..) => {
-            "That is expected in a recovery drill. After a real loss, the repositories grow until you mark this cluster as production."
+            "This is expected in a disaster recovery drill. After a real disaster, the backup \
+             repositories grow until you mark this cluster as production."
         }
         (Kind::BackupTooSmall, ..) => {
-            "The volume may have lost data, or the service writes somewhere else. A restore of this backup would bring little back."
+            "The volume may have lost data, or the service writes somewhere else. Restoring this \
+             backup would recover little data."
         }
         (Kind::BackupSplit, ..) => {
             "This alone does not affect users. After a restore, the data in these volumes might be inconsistent."
@@ -153,19 +178,24 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "This alone does not affect users, but it is not verified that the cluster can be restored if all managers are lost."
         }
         (Kind::AnonymousVolume, Notice, _) => {
-            "That is fine for a cache. The data is in no backup, and a task starts without it on another node, or if a release starts it beside the old one."
+            "This is fine for a cache. The data is not backed up. A task starts without the data \
+             if it moves to another node, or if a release starts it while the old task is still \
+             running."
         }
         (Kind::AnonymousVolume, ..) => {
-            "The data at that path is in no backup, and the next task may start without it."
+            "The data at that path is not backed up, and the next task may start without it."
         }
         (Kind::ProjectFilesWritten, _, Subject::Node(_)) => {
-            "No task uses them, and no backup has them. They stay until `shoal volume rm` on that node removes them."
+            "No task uses these files, and they are not backed up. They are kept until you remove \
+             them with `shoal volume rm` on that node."
         }
         (Kind::ProjectFilesWritten, Notice, _) => {
-            "That is fine for a program that adjusts its settings when it starts. Data belongs in a volume, because no backup and no other node has these files."
+            "This is fine for a program that adjusts its settings when it starts. Store data in a \
+             volume instead, because these files are not backed up or copied to other nodes."
         }
         (Kind::ProjectFilesWritten, ..) => {
-            "The service runs without what it had written. That is still on the other node, and in no backup."
+            "The service is running without the files that it wrote earlier. Those files are \
+             still on the other node, and are not backed up."
         }
         (Kind::SecondWriter, ..) => {
             "That is fine for shared files, but two database servers on one volume destroy its data."
@@ -185,16 +215,23 @@ pub const fn meaning(condition: &Condition) -> &'static str {
         }
         (Kind::RouteFailing, ..) => "Some users get errors, although the tasks are running.",
         (Kind::PortTaken, ..) => {
-            "Clients of that port reach the other program there, or nothing. Stop that program, which `ss -ltunp` shows on the node, or publish another port, or this one only on an address that the program does not use."
+            "Clients of that port reach the other program on the node, or nothing. Find that \
+             program with `ss -ltunp` on the node and stop it. Alternatively, publish another \
+             port, or publish this port only on an address that the program does not use."
         }
         (Kind::ReplicaGroupColocated, ..) => {
-            "If the members replicate each other, they lose their quorum with this one node. `shoal volume move` takes a member to another node. `x-replica-group: false` takes a service out of its group."
+            "If the members of this replica group replicate each other, they lose their quorum \
+             when this one node fails. Use `shoal volume move` to move a member to another node, \
+             or set `x-replica-group: false` to remove a service from its group."
         }
         (Kind::ReplicaGroupWaiting, ..) => {
-            "The other members keep running, so that the group keeps its quorum. The operation continues when the missing member is back."
+            "The other members of the replica group keep running, so that the group keeps its \
+             quorum. The operation continues when the missing member is back."
         }
         (Kind::TaskUnkillable, ..) => {
-            "The task is stuck in the kernel, usually on a disk or a network file system that does not answer. A task with data or fencing gets no replacement until it has ended. Repair the storage, or reboot the machine."
+            "The task is stuck in the kernel, usually on a disk or a network file system that \
+             does not respond. A task with data or fencing is not replaced until it has ended. \
+             Repair the storage, or reboot the machine."
         }
         (Kind::ServiceOrphaned, ..) => {
             "The service keeps its old version, and still uses resources. Deployments no longer update it."
@@ -204,31 +241,35 @@ pub const fn meaning(condition: &Condition) -> &'static str {
             "Users can't reach your routes, even if the services are running."
         }
         (Kind::RoutePortsClosed, Notice, _) => {
-            "HTTPS still works. Users who type `http://` there are not redirected, and certificates may not be renewed."
+            "HTTPS still works. Users who connect with `http://` are not redirected, and \
+             certificates may not be renewed."
         }
         (Kind::RoutePortsClosed, ..) => {
-            "Users who are sent to these nodes get no answer. The other ingress nodes still serve."
+            "Users who are sent to these nodes get no response. The other ingress nodes still \
+             serve traffic."
         }
         (Kind::FloatingAddressFailing, Critical, _) => {
-            "Users who use this address may get no answer."
+            "Users who connect to this address may get no response."
         }
         (Kind::FloatingAddressFailing, ..) => {
             "The address may not lead clients to a working node, now or after the next failure of a node."
         }
         (Kind::DnsRecordStale, Critical, _) => {
-            "Users get no answer, even if the services are running. After you change the records, the sites work again once the old records have expired."
+            "Users get no response, even if the services are running. After you change the \
+             records, the sites work again once the old records have expired."
         }
         (Kind::DnsRecordStale, Notice, _) => {
             "Users may be reaching someone else's server. If the address leads to one of your nodes, confirm that with `shoal ingress address`."
         }
         (Kind::DnsRecordStale, ..) => {
-            "Some users wait or get no answer. Browsers try the next address after a while, but many other programs do not."
+            "Some users wait or get no response. Browsers try the next address after a while, but \
+             many other programs do not."
         }
         (Kind::DnsNameTaken, ..) => {
             "Shoal leaves those records alone, so users may be sent to another server, or to a node that is down."
         }
         (Kind::DnsRecordsFailing, Critical, _) => {
-            "Some or all users are sent to a node that does not serve."
+            "Some or all users are sent to a node that is not serving traffic."
         }
         (Kind::DnsRecordsFailing, ..) => {
             "Clients may not find a working node, now or after the next failure of a node."

@@ -83,7 +83,7 @@ pub fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
     found
 }
 
-/// Everything that has a condition, or could have one.
+/// Returns every subject that has a condition, or could have one.
 pub fn subjects(state: &State) -> impl Iterator<Item = Subject> {
     (state.conditions().map(|condition| condition.subject))
         .chain([Subject::Cluster])

@@ -24,7 +24,8 @@ const OUTAGE_GRACE: Duration = Duration::from_secs(15);
 /// starts after that.
 const START_MAX: Duration = Duration::from_secs(45);
 
-/// `is_reported`: another critical condition says already why no task serves.
+/// Reports a route for which no task responds. `is_reported` is true if another critical condition
+/// already explains why no task is serving.
 pub(super) fn unanswered(
     inputs: &Inputs<'_>,
     about: &About,
@@ -86,7 +87,7 @@ pub(super) fn unanswered(
         }
     };
     let reason = sentence!(
-        "no task answers for {routes}: {why}",
+        "no task responds for {routes}: {why}",
         routes = Sentence::owned(named(&routes), service.stack()),
         why
     );
@@ -117,7 +118,10 @@ pub fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<S
         let name = &service.spec.name;
         let spec = &service.spec;
         (spec.task.networks.is_empty() && !spec.needs_ingress_network()).then(|| {
-            format!("service `{name}` is in no overlay network: add one with `--network-add`")
+            format!(
+                "service `{name}` is not attached to an overlay network: add one with \
+                 `--network-add`"
+            )
         })
     };
     let of_auth = || {
@@ -134,7 +138,8 @@ pub fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<S
     own.or_else(of_auth).map(|why| format!("route `{}` answers 503: {why}", route.key))
 }
 
-/// The names of the nodes that report this outage, if a broken path explains it on each of them.
+/// Returns the names of the nodes that report this outage, or `None` unless a broken network path
+/// explains the outage on each of them.
 fn nodes_without_path(inputs: &Inputs<'_>, outage: &Outage) -> Option<Sentence> {
     let is_same =
         |other: &&Outage| (other.service_id, other.port) == (outage.service_id, outage.port);

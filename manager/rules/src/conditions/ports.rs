@@ -44,7 +44,8 @@ pub(super) fn closed(inputs: &Inputs<'_>) -> Option<Finding> {
             "every ingress node is down"
         };
         let reason = format!(
-            "no route is served, because {how}; the node label `shoal.ingress=true` makes one"
+            "no route is served, because {how}; to add an ingress node, set the node label \
+             `shoal.ingress=true`"
         );
         let cause = inputs.dead_node(all.iter().map(|node| node.id));
         return Some(finding(Severity::Critical, &reason, "shoal node ls").caused_by(cause));

@@ -80,9 +80,9 @@ fn taken(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
         _ => format!("{} have DNS records that this cluster does not own", quoted(names)),
     };
     let reason = format!(
-        "{what}, so clients may not reach the nodes in service; if that is intended, as behind a \
-         CDN, use `shoal ingress dns update --ignore-add`, and otherwise `shoal ingress dns \
-         adopt`"
+        "{what}, so clients may not reach the nodes in service; if this is intended (for example, \
+         behind a CDN), use `shoal ingress dns update --ignore-add`; otherwise use `shoal ingress \
+         dns adopt`"
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);
     Some(about.plain_warning(Kind::DnsNameTaken, &reason, COMMAND).after(GRACE))
@@ -149,8 +149,8 @@ fn silent(inputs: &Inputs<'_>) -> Option<Finding> {
         format!("`{address}` of node `{}`", inputs.state.node_name(*node_id))
     });
     let reason = format!(
-        "no proxy answers at the confirmed address {}, so clients that follow the DNS records may \
-         time out: correct it with `shoal ingress address`",
+        "no proxy responds at the confirmed address {}, so clients that follow the DNS records \
+         may time out: correct the address with `shoal ingress address`",
         listed(named)
     );
     let about = inputs.about(Subject::Cluster, "cluster", None);

@@ -23,8 +23,8 @@ pub fn ended(state: &State, condition: &Condition) -> Condition {
     ended
 }
 
-/// The reason contains no colon, because below feature level 9 everything after a colon is treated
-/// as an excerpt.
+/// Returns the reason text of a resolved condition. It contains no colon, because below feature
+/// level 9 everything after a colon is treated as an excerpt.
 fn reason(state: &State, condition: &Condition) -> String {
     let name = &condition.name;
     let (subject, exists) = match condition.subject {
@@ -58,7 +58,8 @@ fn reason(state: &State, condition: &Condition) -> String {
     }
 }
 
-/// Describes the recovery of `it`, the subject. `None` if the state does not show that.
+/// Describes the recovery of the condition's subject, which the text refers to as `it`. Returns
+/// `None` if the state shows no recovery.
 #[expect(clippy::too_many_lines, reason = "one arm for each kind of condition")]
 fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
     let is_new = |at: Timestamp| at >= condition.since;
@@ -71,18 +72,18 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
     let proved = |at| when(is_new(at), "has a backup that has passed its restore test");
     match condition.kind {
         Kind::QuorumLost => now("has a leader again"),
-        Kind::QuorumFragile => now("has enough managers that answer again"),
+        Kind::QuorumFragile => now("has enough reachable managers again"),
         Kind::NodeDown => when(is_up, "is up again"),
         Kind::MoveUnfinished => now("no longer has an unfinished migration from Docker"),
         Kind::CopyUnknown => when(is_up, "has no unknown standby copy any more"),
-        Kind::NodeCloned => now("is one machine again"),
-        Kind::DiskFilled => when(is_up, "reports nothing that fills its disk any more"),
+        Kind::NodeCloned => now("is no longer used by more than one machine"),
+        Kind::DiskFilled => when(is_up, "no longer reports anything that is filling its disk"),
         Kind::DiskLow => when(is_up, "has enough free disk space again"),
         Kind::MemoryLow => when(is_up, "has enough free memory again"),
         Kind::NetworkStale => now("has its current network state on all nodes that are up"),
         Kind::MeshPathBroken => now("has working paths between all nodes that are up"),
         Kind::ReplicasMissing => match replicas(state, service?)? {
-            Replicas { desired: 0, .. } => now("is no longer meant to run any replica"),
+            Replicas { desired: 0, .. } => now("is now scaled to 0 replicas"),
             Replicas { ready, desired } => when(ready >= desired, "has all its replicas again"),
         },
         Kind::CrashLoop => now("has stopped crashing"),
@@ -91,13 +92,13 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::AutomationStalled => now("no longer has stalled automation"),
         Kind::JobFailed => when(has_completed(state, service?, is_new), "has completed a run"),
         Kind::JobHanging => now("no longer has a run that hangs"),
-        Kind::CertificateNotRenewed => now("is in order again"),
+        Kind::CertificateNotRenewed => now("no longer has a renewal problem"),
         Kind::BackupLate => {
             let of_cluster = &state.cluster()?.backups;
             let backups = volume.map_or(of_cluster, |volume| &volume.status.backups);
             when(is_new(backups.last_success.as_ref()?.at), "has a new backup")
         }
-        Kind::NotBackedUp => when(volume?.policy.backup.is_some(), "is set to be backed up now"),
+        Kind::NotBackedUp => when(volume?.policy.backup.is_some(), "now has backups configured"),
         Kind::RehearsalFailed => proved(volume?.status.restore_tests.last_success.as_ref()?.at),
         Kind::ClusterRehearsalFailed => proved(state.cluster()?.restore_tests.proved_at?),
         Kind::RepositoryDamaged => now("no longer uses a repository with known damage"),
@@ -107,7 +108,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::VolumeRoomLow => now("has enough free space again"),
         Kind::VolumeInDoubt => now("no longer has conflicting data"),
         Kind::AlertsUndelivered => now("no longer has a receiver that refuses its alerts"),
-        Kind::AuditFailing => now("has no trouble with its audit records any more"),
+        Kind::AuditFailing => now("no longer has problems with its audit records"),
         // This condition only ends by expiring. Nothing shows that the disk is healthy, so no
         // success is claimed.
         Kind::ManagerLogDamaged => None,
@@ -115,14 +116,16 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
             now("is no longer reported for writes to uploaded bind mounts")
         }
         Kind::AnonymousVolume => now("no longer keeps data in an anonymous volume"),
-        Kind::RouteClosed => now("no longer has a closed router"),
+        Kind::RouteClosed => now("no longer has a Traefik router that is not served"),
         Kind::PortTaken => now("no longer has a published port that another program uses"),
-        Kind::ReplicaGroupColocated => now("no longer has a majority of its group on one node"),
+        Kind::ReplicaGroupColocated => {
+            now("no longer has a majority of its replica group on one node")
+        }
         Kind::ReplicaGroupWaiting => now("no longer waits for a member of its replica group"),
         Kind::ServiceOrphaned => now("is no longer an orphan of its stack"),
         Kind::TaskUnkillable => now("no longer has a task that can't be killed"),
-        Kind::PathFailing => now("no longer has a path that is seen to fail"),
-        Kind::RouteFailing => now("no longer fails many of its requests"),
+        Kind::PathFailing => now("no longer has a URL path with failing requests"),
+        Kind::RouteFailing => now("no longer has many failing requests"),
         Kind::RouteUnanswered => {
             let is_routed = state.routes_of(service?.id).next().is_some();
             when(is_routed && !service?.spec.is_scaled_to_zero(), "answers requests again")

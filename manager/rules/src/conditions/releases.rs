@@ -7,7 +7,7 @@ use shoal_store::State;
 
 /// Adds the release to a condition, if it belongs to a stack whose release has a name.
 pub(super) fn add_to(condition: &mut Condition, state: &State) {
-    // A release does nothing to the backups and copies of a volume.
+    // Skip conditions of volumes, because a release does not affect a volume's backups and copies.
     if matches!(condition.subject, Subject::Volume(_)) {
         return;
     }

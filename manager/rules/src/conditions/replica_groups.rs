@@ -26,7 +26,7 @@ pub(super) fn colocated(inputs: &Inputs<'_>, about: &About, service: &Service) -
     Some(finding.graded(Severity::Notice, is_notice).after(GRACE))
 }
 
-/// Reports planned work that waits for a member which is in trouble.
+/// Reports planned work that is blocked by an unhealthy member of a replica group.
 pub(super) fn waiting(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let state = inputs.state;
     let wait = wait_of(state, service, inputs.now.into()).filter(|it| !it.is_routine(state))?;

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// counts as stuck starting or stopping.
 pub(super) const STEP_MAX: Duration = Duration::from_secs(600);
 
-/// The replicas of a service, without a canary.
+/// The replica counts of a service, not including a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replicas {
     /// The replicas that serve. Two tasks of one slot count once.
@@ -124,7 +124,8 @@ impl<'a> ReplicaTasks<'a> {
         })
     }
 
-    /// After a cluster restore, a node's state comes from the backup until the node has reported.
+    /// Whether the replica is confirmed to be serving. After a cluster restore, a node's state
+    /// comes from the backup, so it does not count until the node has reported.
     fn is_known_to_serve(&self) -> bool {
         let mut nodes = self.serving().filter_map(|task| self.state.ready_node(task.node_id?));
         nodes.any(|node| !node.data.owes_report)
@@ -163,7 +164,8 @@ impl<'a> ReplicaTasks<'a> {
         }
         let refusals = &newest.status.refusals;
         if let Some(main) = refusals.iter().max_by_key(|refusal| refusal.nodes) {
-            // The only node that would take the task may be down, and that is then the real cause.
+            // Also mention nodes that are not ready: the only node that would accept the task may
+            // be down, which is then the real cause.
             let mut whole = main.clone();
             let absent = refusals.iter().find(|refusal| refusal.filter == RefusalKind::Ready);
             if let Some(absent) = absent.filter(|absent| absent.filter != main.filter) {

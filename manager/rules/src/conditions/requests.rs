@@ -1,5 +1,5 @@
-//! The rules for a service that fails a large share of its requests, or those of single paths.
-//! `crate::release_analysis` says when that is so.
+//! The rules for a service that fails a large share of its requests, either overall or for
+//! individual paths. `crate::release_analysis` detects these failures.
 
 use super::inputs::{About, Finding, Inputs};
 use crate::release_analysis::Degree;
@@ -42,7 +42,8 @@ pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> 
     Some(finding.graded(Severity::Critical, is_out))
 }
 
-/// Paths can contain tokens, so they go only into the excerpt, not the reason.
+/// Reports individual request paths that are failing. Paths can contain tokens, so they go only
+/// into the excerpt, not the reason.
 pub(super) fn failing_paths(
     inputs: &Inputs<'_>,
     about: &About,

@@ -115,11 +115,13 @@ fn taken_port(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<F
     Some(finding.graded(Severity::Critical, is_served_nowhere).after(GRACE))
 }
 
-/// The service may still be wanted, so this is a notice.
+/// Reports a service that is missing from its stack's files. The service may still be wanted, so
+/// this is only a notice.
 fn orphaned(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let stack = orphans::stack_of(inputs.state, service)?;
     let reason = sentence!(
-        "service `{about}` is no longer in the files of its stack; `shoal deploy --prune` removes it",
+        "service `{about}` is no longer in the files of its stack; remove it with `shoal deploy \
+         --prune`",
         about
     );
     let name = Sentence::owned(&stack.name, Some(&stack.name));
@@ -135,7 +137,7 @@ fn unkillable(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<F
     })?;
     let effect = match is_abandoned(state, task) {
         true => "",
-        false => ", and gets no replacement because it has data or is fenced",
+        false => "; it is not replaced, because it has data or is fenced",
     };
     let reason = sentence!(
         "task `{task}` on node `{node}` has not ended after SIGKILL{effect}",
@@ -192,7 +194,8 @@ fn crash_loop(
         }
     });
     let mut others = places.iter().flat_map(|place| place.wanted());
-    // A program that is killed for lack of memory logs nothing about it.
+    // After an out-of-memory kill, suggest `svc explain` instead of the logs, because the program
+    // logs nothing about the kill.
     let command = if task.status.exits.last().is_some_and(|it| it.cause == ExitCause::OutOfMemory) {
         explain(about)
     } else if !task.status.exits.is_empty() && others.any(|other| !crashes.is_looping(other)) {
@@ -258,7 +261,7 @@ fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Optio
     }
     let (volume, other) = writers::older_writer(inputs.state, service)?;
     let reason = sentence!(
-        "service `{about}` is a second writer of volume `{volume}`, beside `{other}`",
+        "service `{about}` is a second writer of volume `{volume}`, in addition to `{other}`",
         about,
         volume,
         other
@@ -411,7 +414,8 @@ fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<
         number = stack.current.number,
         stack = Sentence::owned(&stack.name, Some(&stack.name))
     );
-    // The service that has failed has the warning, and comes first.
+    // Only the service that failed gets a warning, so that it is listed first. Services that were
+    // merely left behind get a notice.
     let is_bystander = failed != service.spec.name && !matches!(stay, StayReason::Refused(_));
     let command = if is_bystander && is_plain(failed) {
         sentence!("shoal svc explain {failed}", failed = Sentence::name(failed))

@@ -25,7 +25,8 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         backups::reduced(inputs, &about, volume),
         missing_data(inputs, &about, volume),
     ];
-    // A volume that no task has created yet has no data to lose.
+    // Skip the remaining rules for a volume that no task has created yet, because it has no data to
+    // lose.
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
     }
@@ -62,7 +63,7 @@ fn missing_data(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<F
     } else if volume.status.backups.last_success.is_some() {
         ("restore its backup", "restore")
     } else {
-        ("adopt other data, or reset it", "inspect --cluster")
+        ("adopt other data, or reset the volume", "inspect --cluster")
     };
     let reason = sentence!(
         "the data of volume `{volume}` is missing on {place}; unless its disk just needs to be \
@@ -127,7 +128,7 @@ fn late_copies(
     let is_down = is_node_down(inputs, volume);
     let is_first = problem.is_none() && volume.whole_copies().count() == recent && !is_down;
     let state = match (is_first, is_down) {
-        (true, _) => "; the others are being made",
+        (true, _) => "; the others are being created",
         (false, true) => ", because its node is down",
         (false, false) => "",
     };

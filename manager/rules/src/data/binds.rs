@@ -1,5 +1,5 @@
-//! The paths that a version needs on nodes. A task without placement rules for its paths can run on
-//! any node.
+//! Determines which host paths a stack version needs on which nodes. A task without placement rules
+//! for its paths can run on any node.
 
 use shoal_model::control::NeededBind;
 use shoal_model::spec::{MountKind, TaskSpec};
@@ -14,7 +14,8 @@ use shoal_store::State;
 const BINDS_MAX: usize = 100;
 const NODES_MAX: usize = 50;
 
-/// The binds without a rule among `items`, each with the nodes on which its tasks may run.
+/// Returns the bind mounts in `items` that have no placement rule, each with the nodes on which its
+/// tasks may run.
 pub(crate) fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
     let services = items.iter().filter_map(|item| Some((&item.place, &item.service()?.spec)));
     let binds = services.flat_map(|(place, spec)| {
@@ -44,9 +45,10 @@ pub fn warnings(state: &State, items: &[&Item]) -> Vec<String> {
         let bind = loose.find(|bind| bind.is_writable && !is_of_system(bind.source))?;
         (spec.mode != ServiceMode::Global && possible_nodes(state, spec).len() > 1).then(|| {
             format!(
-                "service `{}` would start on another node without what it has written to `{}`: \
-                 `x-dialect: compose` at the top of the file keeps it with its data, and \
-                 `x-shared: true` in the mount says that the path is shared storage",
+                "service `{}` would start on another node without the data it has written to \
+                 `{}`: set `x-dialect: compose` at the top of the file to keep the service on the \
+                 node with its data, or set `x-shared: true` on the mount if the path is shared \
+                 storage",
                 spec.name, bind.source
             )
         })
@@ -74,7 +76,7 @@ pub(crate) fn possible_nodes<'a>(state: &'a State, spec: &ServiceSpec) -> Vec<&'
             && constraints.iter().all(|constraint| constraint.matches(node))
     });
     let mut nodes: Vec<_> = eligible.map(|node| &**node).collect();
-    // A single task stays with the data of its volume.
+    // A service with a single replica stays on a node that already has its volume.
     let has_data = |id: NodeId| {
         spec.task.named_volumes().any(|volume| state.volume_by_name(id, volume).is_some())
     };

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 /// One piece of data on a node. Only a [`Self::Volume`] can have backups and standby copies.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NodeData<'a> {
-    /// A named volume whose primary node this is. `shoal volume move` moves it, and its tasks wait
-    /// for it.
+    /// A named volume for which this node is the primary. `shoal volume move` moves the volume, and
+    /// its tasks wait for it.
     Volume(&'a Volume),
     /// A host path that a service has written to. Only the user can copy it to another node, and
     /// the service's tasks wait for it.
@@ -36,7 +36,8 @@ pub fn on_node(state: &State, id: NodeId) -> Vec<NodeData<'_>> {
     let mut unmanaged = BTreeSet::new();
     let tasks = state.tasks_by_node(id).filter(|it| !it.of_job && anonymous::is_holder(state, it));
     for task in tasks {
-        // A node reports a write only after a while, and a database always writes.
+        // Count a database's data directory as written even without a report, because nodes report
+        // writes only after a delay, and a database always writes.
         let volumes = task.status.anonymous_volumes.iter();
         let written = volumes.filter(|it| it.has_data || is_data_directory(&it.target));
         unmanaged.extend(written.map(|volume| Unmanaged::AnonymousVolume {
@@ -60,7 +61,7 @@ impl Unmanaged {
         matches!(self, Self::AnonymousVolume { target, .. } if is_data_directory(target))
     }
 
-    /// How to keep the files, as an instruction.
+    /// Returns an instruction that tells the user how to keep the files.
     pub fn advice(&self) -> String {
         match self {
             Self::AnonymousVolume { service, .. } => {

@@ -7,5 +7,5 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The paths that each node is asked about.
 pub type PathQuestions = BTreeMap<NodeId, BTreeSet<String>>;
 
-/// What each node has answered, by the path.
+/// Each node's response, keyed by path.
 pub type PathAnswers = BTreeMap<NodeId, BTreeMap<String, PathReport>>;

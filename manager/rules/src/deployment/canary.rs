@@ -1,8 +1,9 @@
-//! A deployment that is first tried on a share of the requests. See docs/reference/stacks.md.
+//! Canary deployments of a stack, in which a new version first receives only a fraction of the
+//! requests. See docs/reference/stacks.md.
 //!
-//! Each service that can have a canary gets an ordinary one. All others keep their old spec until
-//! the promotion, except for the jobs and new services that a canary depends on. The canaries are
-//! promoted together, or aborted together.
+//! Each service that supports a canary gets an ordinary per-service canary. All other services keep
+//! their old spec until the promotion, except for the jobs and new services that a canary depends
+//! on. The canaries are promoted together, or aborted together.
 
 use super::order::{Order, is_deferred, live};
 use super::reversal;
@@ -37,15 +38,16 @@ pub(crate) fn check_options(before: Option<&Stack>, request: &DeployStack) -> Re
             Err(Failure::invalid("a rollback can't have a canary"))
         }
         Some(_) if request.plan => Err(Failure::invalid(
-            "a canary has no plan: plan without `--canary` to see what the promotion will do",
+            "a canary deployment can't be planned: plan without `--canary` to see what the \
+             promotion will do",
         )),
         Some(_) | None => Ok(()),
     }
 }
 
-/// Gives each member of a deployment with a canary its role. `state` has the version's networks and
-/// secrets. Returns a warning for each changed service with a route that can't have a canary, and
-/// for each job that runs before it.
+/// Assigns a role to each member of a canary deployment. `state` contains the version's networks
+/// and secrets. Returns a warning for each changed service with a route that can't have a canary,
+/// and for each job that runs before the canary.
 ///
 /// # Errors
 /// No service can have a canary.
@@ -93,13 +95,16 @@ pub fn assign_roles(
     }
     if deployment.members.iter().all(|member| member.role != Role::Canary) {
         refusals.push(format!(
-            "stack `{}` can't have a canary: that needs a running service with a route, whose tasks this version changes",
+            "stack `{}` can't have a canary: this version must change the tasks of a running \
+             service that has a route",
             steps.name
         ));
         return Err(Failure::precondition(refusals.join("\n")));
     }
     warnings.extend(
-        refusals.iter().map(|why| format!("{why}; it gets its new version with the promotion")),
+        refusals
+            .iter()
+            .map(|why| format!("{why}; it gets its new version when the canary is promoted")),
     );
     Ok(warnings)
 }
@@ -142,7 +147,7 @@ pub fn follow_members(state: &State, stack: &mut Stack, now: Timestamp) {
     }
 }
 
-/// Records that all canaries, and all that they need, have become ready.
+/// Records that all canaries and their dependencies have become ready.
 pub fn note_readiness(stack: &mut Stack, order: &Order<'_>) {
     let is_ready = |(index, member): (usize, &Member)| {
         let serves =
@@ -184,7 +189,7 @@ pub fn note_promotion(state: &State, deployment: &mut Deployment, now: Timestamp
     }
 }
 
-/// The stack's canary, until it is promoted or aborted.
+/// Returns a view of the stack's canary, or `None` once it has been promoted or aborted.
 pub fn view(stack: &Stack) -> Option<CanaryView> {
     let is_ready = stack.deployment.canary_stage == CanaryStage::Ready;
     stack.undecided_canary().map(|percent| CanaryView { percent, is_ready })

@@ -13,8 +13,8 @@ use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The compatibility mode for a file of this stack that specifies none. A stack that has services
-/// and no versions was deployed by Docker's client.
+/// Returns the compatibility mode to use if the stack's file specifies none. A stack that has
+/// services but no versions was deployed by Docker's client.
 pub fn of_stack(state: &State, name: &str) -> Dialect {
     if let Some(stack) = state.stack_by_name(name) {
         return stack.dialect;
@@ -23,7 +23,7 @@ pub fn of_stack(state: &State, name: &str) -> Dialect {
     if is_new && state.feature_level() >= level::V0_3 { Dialect::Compose } else { Dialect::Swarm }
 }
 
-/// Whether the stack has services, and none of them asks for one node for the whole stack.
+/// Whether the stack has services, and none of them requires the whole stack to run on one node.
 pub fn is_spread(state: &State, name: &str) -> bool {
     let mut services = state.services_of_stack(name);
     services.retain(|service| !service.pending_delete);
@@ -74,9 +74,9 @@ pub(crate) fn check_update(
     let mut live = state.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
     live.find(|it| needs_dialect(&it.spec)).map_or(Ok(()), |service| {
         Err(Failure::precondition(format!(
-            "stack `{stack}` uses Compose's defaults, and with those of `docker stack deploy`, \
-             service `{}` could start without the files and the data of its binds: use `shoal \
-             stack deploy`, which takes the same arguments",
+            "stack `{stack}` uses Compose's defaults; with the defaults of `docker stack deploy`, \
+             service `{}` could start without the files and data of its bind mounts: use `shoal \
+             stack deploy`, which accepts the same arguments",
             service.spec.name
         )))
     })

@@ -1,4 +1,4 @@
-//! The running services that a version of a stack would leave without a route.
+//! Finds the running services that would lose their routes in a new version of a stack.
 
 use shoal_model::Service;
 use shoal_model::stack::{Loss, LossKind};

@@ -28,7 +28,7 @@ use std::time::Duration;
 /// How long a deployment waits for the first answer of a repository.
 const OPENING_MAX: Duration = Duration::from_secs(20);
 
-/// What a version does about its new volumes.
+/// The plan for a version's new volumes.
 #[derive(Debug, Default)]
 pub struct VolumePlan {
     /// If set, the version is not committed.
@@ -47,7 +47,8 @@ struct NewVolume {
     repository: Repository,
 }
 
-/// Whether the version needs a [`VolumePlan`]. Most make no volume with backups.
+/// Whether the version needs a [`VolumePlan`]. Most versions create no volume with backups, and so
+/// need none.
 pub fn is_plan_needed(state: &State, steps: &Steps<'_>, request: &DeployStack) -> bool {
     let has_new = declared(state, steps).iter().any(|(_, name, _)| is_new(state, name));
     request.from_backups.is_some() || (has_new && !request.options.ignore_existing_data)
@@ -72,12 +73,14 @@ pub fn removals(state: &State, steps: &Steps<'_>) -> Vec<StoreAction> {
 /// Looks for the backups of the volumes that a change of a single service would make.
 pub fn review_service(state: &State, request: &ReviewNewVolumes, now: Timestamp) -> Deployed {
     let spec = &*request.spec;
-    // Nothing has checked that a preview's deployer may use the repositories that it names.
+    // Skip previews, because nothing has checked that a preview's deployer may use the repositories
+    // in its spec.
     let stored_in = state.service_by_name(&spec.name).and_then(|service| service.stack());
     let stacks = stored_in.into_iter().chain(RecordedStack::asked_by(&spec.labels));
     let is_preview =
         stacks.filter_map(|name| state.stack_by_name(name)).any(|stack| stack.expiry.is_some());
-    // The request that follows reports what is wrong with the spec.
+    // An invalid spec is not reported here, because the create or update request that follows will
+    // report it.
     if is_preview || state.feature_level() < level::V0_3 || validate::service(spec, 0).is_err() {
         return Deployed::default();
     }
@@ -98,7 +101,7 @@ pub fn review_service(state: &State, request: &ReviewNewVolumes, now: Timestamp)
     if !lookups.is_empty() {
         return Deployed { halt: Some(Halt::Needs(lookups)), ..Deployed::default() };
     }
-    let empty = "mount the volume without its backups, and add those in a second step";
+    let empty = "mount the volume without backup settings, and add them in a second step";
     let decision = earlier::offer_command(&findings, empty, now);
     let halt = (!decision.objections.is_empty()).then_some(Halt::Choice(decision.objections));
     Deployed { halt, warnings: decision.warnings, ..Deployed::default() }
@@ -128,7 +131,8 @@ pub fn check(state: &State, stack: &Stack, services: &[&StackService]) -> Result
 }
 
 impl VolumePlan {
-    /// `forecast` is what `state` becomes if the version is deployed with empty volumes.
+    /// Plans the version's new volumes. `forecast` is what `state` becomes if the version is
+    /// deployed with empty volumes.
     pub fn new(
         state: &State,
         forecast: &State,
@@ -147,7 +151,8 @@ impl VolumePlan {
             } else if request.plan && !may_plan_with(state, steps, repository) {
                 plan.warnings.push(format!(
                     "volume `{name}` is new: the deployment will look for its backups in \
-                     `{location}`, but a plan sends no stored secret to a new place"
+                     `{location}`; a plan does not, because it never sends a stored secret to a \
+                     new location"
                 ));
             } else {
                 lookups.push(lookup(forecast, name, repository, volume.node_id)?);
@@ -158,8 +163,8 @@ impl VolumePlan {
         }
         let decision = match &request.from_backups {
             Some(_) if findings.is_empty() => {
-                let text = "no volume with backups is new, so nothing is restored: to replace the \
-                            data of a volume, use `shoal volume restore`";
+                let text = "nothing is restored, because none of the volumes with backups is new: \
+                     to replace the data of a volume, use `shoal volume restore`";
                 plan.warnings.extend(new.is_empty().then(|| text.to_owned()));
                 return Ok(plan);
             }
@@ -235,8 +240,8 @@ impl VolumePlan {
     }
 }
 
-/// The backups that the version declares, each with the name of its volume as the service has it. A
-/// preview has no backups.
+/// Returns the backups that the version declares, each with its volume's name as written in the
+/// service spec. A preview has no backups.
 fn declared<'a>(
     state: &State,
     steps: &Steps<'a>,
@@ -253,7 +258,8 @@ fn declared<'a>(
     all
 }
 
-/// `spared` names the services that a rollback leaves as they are.
+/// Returns the volumes with backups that the version would create, by name. `spared` lists the
+/// services that a rollback leaves unchanged.
 fn new_volumes(
     state: &State,
     forecast: &State,

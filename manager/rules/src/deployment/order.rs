@@ -1,5 +1,5 @@
-//! The order of a deployment: which service may be released, and which must restart because of
-//! another.
+//! Orders a deployment: decides which service may be released next, and which services must restart
+//! because a dependency changed.
 
 use super::{new_volumes, standing};
 use crate::Moment;
@@ -25,7 +25,7 @@ use std::time::Duration;
 /// deadline would apply.
 const DEADLINE: Duration = Duration::from_secs(600);
 
-/// What is known about the members of a deployment at one moment.
+/// The observed status of a deployment's members at one point in time.
 pub struct Order<'a> {
     /// The declared services, in the order of the deployment's members.
     pub services: Vec<&'a StackService>,
@@ -36,8 +36,8 @@ pub struct Order<'a> {
     /// For each member, the services that it does not wait for, because they are waiting for that
     /// member.
     bypassed: Vec<BTreeSet<&'a str>>,
-    /// A new volume that is being restored. No member is released meanwhile, because any of them
-    /// may fail without the service that needs it.
+    /// A new volume that is being restored. No member is released in the meantime, because any
+    /// member may fail without the service that needs the volume.
     pub awaited_volume: Option<String>,
 }
 
@@ -157,7 +157,7 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// What the user is shown of each member of the deployment.
+    /// Returns the user-facing view of each member of the deployment.
     pub fn views(&self, state: &State, stack: &Stack, now: Timestamp) -> Vec<MemberView> {
         let members = stack.deployment.members.iter().enumerate();
         let views = members.map(|(index, member)| MemberView {
@@ -193,8 +193,8 @@ pub fn is_deferred(stack: &Stack, member: &Member) -> bool {
     member.role == Role::Deferred && stack.undecided_canary().is_some()
 }
 
-/// Why the deployment gives up on a job or a canary that has not converged. A job that is only slow
-/// is waited for.
+/// Returns why the deployment gives up on a job or a canary that has not converged, if it does. The
+/// deployment keeps waiting for a job that is merely slow.
 fn overdue(state: &State, stack: &Stack, service: &Service, now: Moment) -> Option<String> {
     let deadline = service.spec.update_deadline_ms.map_or(DEADLINE, Duration::from_millis);
     let is_late = |began: Timestamp| !deadline.is_zero() && now.age(began) >= deadline;
@@ -213,7 +213,8 @@ fn overdue(state: &State, stack: &Stack, service: &Service, now: Moment) -> Opti
         .then(|| format!("the canary has not become ready within {deadline:?}"))
 }
 
-/// A job that has only started has not done its work, so it is waited for until it completes.
+/// Whether the service's tasks have started and no update is in progress. Always false for a job,
+/// because a job must complete before it counts.
 fn has_started(service: &Service, progress: &ServiceProgress) -> bool {
     let is_updating = service.update_status.as_ref().is_some_and(|status| status.state.is_moving());
     service.spec.job.is_none() && !is_updating && progress.started >= progress.desired.max(1)
@@ -278,8 +279,9 @@ pub(crate) fn race_warnings(
                 && !waiting.contains(other.spec.name.as_str())
         })?;
         Some(format!(
-            "the database `{name}` restarts while `{}` is updated. If that can't start without it, the deployment is \
-             rolled back: `depends_on` with `condition: service_healthy` makes it wait",
+            "the database `{name}` restarts while `{}` is updated. If that service can't start \
+             without the database, the deployment is rolled back: to make it wait, use \
+             `depends_on` with `condition: service_healthy`",
             racing.spec.name
         ))
     });

@@ -1,10 +1,11 @@
-//! The services of a stack that its version does not have.
+//! Finds orphans: the services of a stack that its current version does not declare.
 
 use shoal_model::stack::{Content, DeploymentState, Item, Stack};
 use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 
-/// The name of the service that the item declares, also for a profile that is not enabled.
+/// Returns the name of the service that the item declares, even if the service's profile is not
+/// enabled.
 pub(crate) fn declared(item: &Item) -> Option<&String> {
     match &item.content {
         Content::Service(service) => Some(&service.spec.name),

@@ -18,7 +18,8 @@ pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Ve
         let name = &service.spec.name;
         let old = &before.service_by_name(name)?.spec;
         let new = &after.service_by_name(name)?.spec;
-        // An application that the project builds is a client of the database.
+        // An application that is built from the project is assumed to be a database client, so it
+        // needs no warning.
         let is_client = service.is_built && !is_database(new);
         if new.job.is_some() || !old.task.writes_data() || is_client {
             return None;
@@ -31,8 +32,9 @@ pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Ve
         let variable = || Some(format!("value of `{}`", changed_password(old, new)?));
         let what = secret.or_else(variable)?;
         Some(format!(
-            "`{name}` has data, and gets a new {what}. A database keeps the password with which it \
-             was created: if this is that password, change it in the database too, or its clients are locked out"
+            "`{name}` has data, and gets a new {what}. A database keeps the password with which \
+             it was created: if you are changing that password, change it in the database too, or \
+             its clients are locked out"
         ))
     };
     services.iter().filter_map(|service| warning(service)).collect()

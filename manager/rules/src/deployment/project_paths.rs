@@ -1,6 +1,6 @@
-//! Whether each relative bind mount of a stack is an uploaded bind mount or a data directory, and
-//! the checks that keep a change of that from starting a service without its data. See
-//! docs/reference/bind-mounts.md.
+//! Decides whether each relative bind mount of a stack is an uploaded bind mount or a data
+//! directory, and checks that switching between the two does not start a service without its data.
+//! See docs/reference/bind-mounts.md.
 
 use super::steps::Steps;
 use crate::Failure;
@@ -29,7 +29,8 @@ pub fn sources(state: &State, stack: &str) -> Vec<String> {
     let start = format!("{stack}_{VOLUME_KEY_PREFIX}");
     let own = state.volumes().filter(|volume| volume.stack().is_none_or(|owner| owner == stack));
     all.extend(own.map(|volume| volume.name.as_str()).filter(|name| name.starts_with(&start)));
-    // Files that tasks have written to outlive their stack too.
+    // Also include uploaded bind mounts that tasks have modified, because they outlive their stack
+    // too.
     let copies = state.project_copies().filter(|copy| copy.stack.as_deref() == Some(stack));
     all.extend(copies.filter(|copy| copy.written.is_some()).map(|copy| copy.image.as_str()));
     let mut seen = BTreeSet::new();

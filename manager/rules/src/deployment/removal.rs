@@ -95,7 +95,8 @@ fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
         return is_done.then(|| removal(stored));
     }
     let is_busy = status.operation.as_ref().is_some_and(|work| state.node(work.target).is_some());
-    // After a recovery, the disk may have newer data than the record knows.
+    // Don't delete a volume whose record is unconfirmed after a cluster recovery, because the disk
+    // may have newer data than the record shows.
     let is_doubted = status.doubt.is_some() && state.node(stored.node_id).is_some();
     if is_busy || is_doubted {
         return None;
@@ -111,7 +112,8 @@ fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
         replaced_at: None,
         copy_snapshot: None,
     });
-    // What a move has left behind is only a copy of the present data.
+    // Also discard the data that a move left on the former node, since it is only a copy of the
+    // current data.
     let moved = status.former.iter_mut().filter(|former| former.fate == Fate::KeepUntilRun);
     moved.for_each(|former| former.fate = Fate::Discard);
     status.copies.clear();

@@ -11,10 +11,10 @@ use shoal_model::stack::{Content, DeploymentState, Item, SecretData, Stack, Stac
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-const WAY_OUT: &str = "`--restore-secrets` restores the earlier version's secrets";
+const WAY_OUT: &str = "use `--restore-secrets` to restore the earlier version's secrets";
 
-/// Gives the items the secrets and configs that they are deployed with. Returns a warning for each
-/// secret that stays different from that version's.
+/// Updates the items with the secrets and configs that they will be deployed with. Returns a
+/// warning for each secret whose data will differ from the old version's.
 pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut replaced = BTreeSet::new();
@@ -32,7 +32,8 @@ pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> 
             warnings.extend(keep_replacements(state, &mut service.spec, &mut replaced));
         }
     }
-    // A secret that was replaced by one of another name has often been removed since.
+    // Drop secrets that were replaced by a differently named secret and don't exist any more.
+    // Replaced secrets are often removed.
     items.retain(|item| {
         let Content::Secret(secret) = &item.content else { return true };
         let spec = &secret.spec;
@@ -100,7 +101,7 @@ fn keep_replacements(
             continue;
         };
         warnings.push(format!(
-            "service `{}` keeps secret `{}` in the place of `{}`: {WAY_OUT}",
+            "service `{}` keeps secret `{}` instead of `{}`: {WAY_OUT}",
             spec.name, today.name, used.name
         ));
         replaced.insert(used.name.clone());

@@ -33,7 +33,7 @@ pub fn note_change(member: &mut Member, before: &State, after: &State) {
         return;
     };
     let is_changed = version != current_number(old) || new.spec_version != old.spec_version;
-    // An update that the deployment has only resumed can still fail.
+    // Also record an update that the deployment merely resumed, because it can still fail.
     let is_updating = new.update_status.as_ref().is_some_and(|status| !status.state.is_rollback())
         && is_unfinished(new);
     if !is_changed && !is_updating {
@@ -127,7 +127,8 @@ fn is_failed_job(state: &State, order: &Order<'_>, index: usize, member: &Member
     has_failed && is_required && has_run_job(state, member)
 }
 
-/// Whether any service has a version to return to, or to keep. In a first deployment none has.
+/// Whether any service has an old version to roll back to, or to keep. This is false in a first
+/// deployment.
 fn has_old_version(state: &State, members: &[Member]) -> bool {
     members.iter().any(|member| {
         let has_one = member.stage == Stage::Waiting
@@ -187,7 +188,7 @@ pub fn stop(stack: &mut Stack, why: &str, now: Timestamp) {
     }
 }
 
-/// The members that are still waiting stay as they are.
+/// Skips the members that are still waiting to be released, so that they stay unchanged.
 pub fn skip_waiting(stack: &mut Stack, order: &Order<'_>) {
     let cause = stack.deployment.reversal.as_ref().and_then(|reversal| reversal.cause.clone());
     for (member, service) in stack.deployment.members.iter_mut().zip(&order.services) {
@@ -260,7 +261,8 @@ pub fn way_back(
     let Some(number) = number.filter(|_| !is_back) else { return Ok(Vec::new()) };
     let version = numbered(service, number)
         .ok_or_else(|| Failure::precondition("its earlier version is no longer kept"))?;
-    // Only the previous spec has the number of replicas from before the deployment.
+    // Prefer the previous spec if it matches that version, because only it has the replica count
+    // from before the deployment.
     let previous = service.previous_spec.as_deref();
     let previous =
         previous.filter(|previous| history::restored(&version.spec, previous) == **previous);
@@ -302,8 +304,8 @@ pub fn has_rolled_itself_back(service: &Service) -> bool {
     is_rollback(service) && service.history.author.is_none()
 }
 
-/// Whether a rollback has taken the service from the version of `change`, or a later one, to one
-/// before it.
+/// Whether a rollback has moved the service from the version of `change`, or a later one, to a
+/// version before `change`.
 fn has_left(service: &Service, change: MemberChange) -> bool {
     let returned_to = service.history.last_completed().map(|version| version.number);
     is_rollback(service)

@@ -1,4 +1,5 @@
-//! The services with data that a rollback leaves alone, unless the user includes them.
+//! Decides which services with data a rollback skips ("spares"), unless the user includes them
+//! explicitly.
 //!
 //! An old version may be unable to read what a newer one has written, or may mount a different
 //! volume with outdated rows. A spared service counts as converged from the start, so no step
@@ -19,8 +20,8 @@ use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The services that stay as they are when the stack returns to `items`. `included`
-/// are those that the user has named, with or without the name of the stack.
+/// Returns the services that stay unchanged when the stack is rolled back to `items`. `included`
+/// lists the services that the user has named, with or without the stack prefix.
 ///
 /// # Errors
 /// A name is unknown, or the version would bring back a service with data in place of one that
@@ -53,9 +54,9 @@ pub fn spared(
     let successor = present.iter().find(|new| stays(new) && lacks(&wanted, &new.name));
     if let Some((old, new)) = revived.zip(successor).map(|(old, new)| (&old.name, &new.name)) {
         return Err(Failure::precondition(format!(
-            "that version has service `{old}` and not `{new}`, and both have data, so it could \
-             serve data that is out of date: if `{old}` is to take over again, add `--prune` and \
-             `--include {new}`"
+            "that version has service `{old}` instead of `{new}`; both have data, so a rollback \
+             could serve outdated data. To switch back to `{old}`, add `--prune` and `--include \
+             {new}`"
         )));
     }
     let spared = present
@@ -95,7 +96,7 @@ fn reason(
             spec.task.named_volumes().any(has_one_writer),
             "it has a volume with `x-one-writer: true`",
         ),
-        (data_mounts(spec) != data_mounts(&old.spec), "that version has other mounts"),
+        (data_mounts(spec) != data_mounts(&old.spec), "that version has different mounts"),
         (!is_built(state, stack, old), "it has data, and the project does not build its image"),
         (!has_route, "it has data and no route"),
     ];
@@ -144,7 +145,8 @@ pub fn has_left_out(state: &State, steps: &Steps<'_>, included: &[String]) -> bo
     })
 }
 
-/// A rollback keeps volume settings, so they don't count as a difference.
+/// Whether the rollback would change the service. A rollback keeps volume settings, so they don't
+/// count as a difference.
 fn would_change(state: &State, steps: &Steps<'_>, wanted: &StackService, stored: &Service) -> bool {
     let volumes = stored.spec.volumes.clone();
     ServiceSpec { volumes, ..steps.next_spec(state, wanted) } != stored.spec
@@ -164,8 +166,8 @@ pub fn keep_configs(state: &State, items: &mut [Item], spared: &[String]) -> Vec
         }
         config.data = SecretData::Written { id: stored.id, revision: stored.newest.number };
         Some(format!(
-            "config `{name}` stays as it is, because service `{user}` has data: `--include \
-             {user}` rolls both back"
+            "config `{name}` stays as it is, because service `{user}` has data: use `--include \
+             {user}` to roll both back"
         ))
     };
     items.iter_mut().filter_map(keep).collect()

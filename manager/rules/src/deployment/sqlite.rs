@@ -18,7 +18,7 @@ pub fn questions<'a>(state: &State, services: impl IntoIterator<Item = &'a Servi
         let Some(node_id) = task.node_id.filter(|_| task.status.container.is_some()) else {
             continue;
         };
-        // The volume may have moved since the task ran.
+        // Query the volume's current node, because the volume may have moved since the task ran.
         let volumes = task.volumes.iter().filter(|used| task.spec.writes(&used.name));
         for volume in volumes.filter_map(|used| state.volume(used.volume_id)) {
             let directory = DataDirectory::Volume(volume.name.clone());
@@ -31,7 +31,8 @@ pub fn questions<'a>(state: &State, services: impl IntoIterator<Item = &'a Servi
     all
 }
 
-/// Why the service may be an SQLite database, as a clause. `None` if its nodes say that it is not.
+/// Returns, as a clause, why the service may be an SQLite database, or `None` if its nodes report
+/// that it is not.
 pub(super) fn suspicion(state: &State, service: &Service, answers: &Answers) -> Option<String> {
     let mut asked = questions(state, [service]).into_iter();
     asked.find_map(|(id, directories)| {

@@ -1,4 +1,4 @@
-//! Says which version each service runs after a deployment that has not simply completed.
+//! Reports which version each service runs after a deployment that did not complete normally.
 
 use crate::orchestrator::Proofs;
 use crate::orchestrator::rollback;
@@ -81,7 +81,10 @@ fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, St
     let noted = |runs, note: &str| (runs, note.to_owned());
     let changed_by_hand = (Running::Other, StayReason::WasChanged.to_string());
     if let Some(canary) = service.canary() {
-        return (Running::Both, format!("the new one gets {}% of the requests", canary.percent));
+        return (
+            Running::Both,
+            format!("the new version gets {}% of the requests", canary.percent),
+        );
     }
     let update = service.update_status.as_ref().map(|status| status.state);
     let Some(change) = member.change else {
@@ -102,17 +105,19 @@ fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, St
             || stack.deployment.completed_job.as_ref() == Some(&member.name);
         let note = match member.stage {
             Stage::Failed(_) => "failed",
-            _ if is_completed => "completed; no rollback undoes that",
+            _ if is_completed => "completed; a rollback does not undo it",
             _ => "started, and left to finish",
         };
         return noted(Running::Job, note);
     }
     let is_as_released = change.version == service.history.replaced + 1;
     match (&member.fate, update) {
-        (_, Some(UpdateState::RollbackStarted)) => noted(Running::Both, "its rollback goes on"),
+        (_, Some(UpdateState::RollbackStarted)) => {
+            noted(Running::Both, "its rollback is in progress")
+        }
         (_, Some(UpdateState::RollbackPaused)) => noted(Running::Both, "its rollback has paused"),
         (Some(Fate::Returns), _) => noted(Running::Previous, "rolled back"),
-        // A rollback that a user asks for has an author.
+        // Match only automatic rollbacks. A rollback that a user requested has an author.
         (_, Some(UpdateState::RollbackCompleted))
             if !is_as_released && service.history.author.is_none() =>
         {
@@ -124,7 +129,7 @@ fn of_service(stack: &Stack, member: &Member, service: &Service) -> (Running, St
         }
         (Some(Fate::Stays(why)), _) => (Running::New, why.to_string()),
         (None, Some(UpdateState::Paused)) => noted(Running::Both, "its update has paused"),
-        (None, Some(UpdateState::Updating)) => noted(Running::Both, "its update goes on"),
+        (None, Some(UpdateState::Updating)) => noted(Running::Both, "its update is in progress"),
         (None, _) if matches!(member.stage, Stage::Failed(_)) => {
             noted(Running::New, "it has failed")
         }

@@ -24,7 +24,7 @@ use shoal_model::{
 use shoal_store::State;
 use std::path::Path;
 
-/// The writes of one step, or why it is refused.
+/// The writes of one step, or the reason why the step is refused.
 pub type Decision = Result<Vec<StoreAction>, Failure>;
 
 /// Computes the actions that deploy one version of the stack `name`.
@@ -64,7 +64,8 @@ impl<'a> Steps<'a> {
         self.items.iter().filter_map(|item| item.service()).collect()
     }
 
-    /// The mounts that the version changes. A preview's data is not meant to last.
+    /// Returns the mounts that the version changes. Previews are skipped, because their data is not
+    /// meant to last.
     pub fn mount_changes(&self, state: &'a State) -> MountChanges<'a> {
         let mut services = self.services();
         services.retain(|service| self.preview.is_none() && !self.spares(state, service));
@@ -190,8 +191,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Tries the new spec of a service on `percent` of its requests. `restart` is as in
-    /// [`Self::service`].
+    /// Starts a canary that sends `percent` of a service's requests to its new spec. `restart` is
+    /// as in [`Self::service`].
     pub(crate) fn canary(
         &self,
         state: &State,
@@ -208,7 +209,8 @@ impl<'a> Steps<'a> {
         service::try_out(state, stored, spec, percent, self.now)
     }
 
-    /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
+    /// Updates a service to its new spec. If `restart` is true, its tasks are replaced even if the
+    /// spec is unchanged.
     pub(crate) fn service(&self, state: &State, wanted: &StackService, restart: bool) -> Decision {
         if self.spares(state, wanted) {
             return Ok(Vec::new());
@@ -221,7 +223,8 @@ impl<'a> Steps<'a> {
         if self.is_rollback {
             spec = protection::for_rollback(state, &spec);
         }
-        // The store does not have the stack yet when its first version is checked.
+        // Check the preview's spec explicitly, because the stack is not in the store yet when its
+        // first version is checked.
         if let Some(id) = self.preview {
             preview::check_spec(state, self.name, id, &spec).map_err(named)?;
         }
@@ -265,7 +268,8 @@ impl<'a> Steps<'a> {
         {
             *status = UpdateStatus::updating(status.started_at);
         }
-        // A stack's versions may reach further back than those of its service.
+        // Record the rollback explicitly, because a stack's version history may reach further back
+        // than its service's.
         if self.is_rollback {
             stored.automation.note_rollback(&stored.spec, &spec);
         }
@@ -287,7 +291,8 @@ impl<'a> Steps<'a> {
         spec.inherit_login(stored.specs());
         let has_failed =
             || matches!(progress::of(state, stored, self.now.into()).phase, Phase::Failed(_));
-        // A deployment never runs a job that has a schedule.
+        // Force new tasks for a restart or a failed job, but never for a scheduled job, which a
+        // deployment does not run.
         let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
         spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
         let mut spec = service::pinned(state, &spec, Some(old));
@@ -298,8 +303,9 @@ impl<'a> Steps<'a> {
             state.secret(used.id).is_some_and(|secret| {
                 let has_other_data = match secret.spec.on_change {
                     OnChange::Restart => secret.revision(used.revision).data != secret.newest.data,
-                    // A file is rewritten in place, but no running process can be given a new
-                    // variable.
+                    // A secret file is rewritten in place, so new tasks are only needed for a
+                    // secret in an environment variable, which can't be changed in a running
+                    // process.
                     OnChange::Signal(_) | OnChange::Nothing => {
                         used.is_variable && used.revision < secret.newest.number
                     }
@@ -309,7 +315,7 @@ impl<'a> Steps<'a> {
                     && !self.withholds_newest(state, used)
             })
         };
-        // New data is no reason for a job to do its work again. Its next run gets the newest
+        // New secret data is no reason to run a job again. The job's next run gets the newest data
         // anyway.
         if old.job.is_none() && spec.task.container.secrets.iter().any(is_stale) {
             let secrets = spec.task.container.secrets.iter_mut();
@@ -327,8 +333,8 @@ impl<'a> Steps<'a> {
         self.is_rollback && rollback::lacks_doubtful_data(state, used)
     }
 
-    /// The spec with the ids that its networks, secrets and configs have now. Validation reports
-    /// the missing ones.
+    /// Returns the spec with the current ids of its networks, secrets and configs. Validation later
+    /// reports any that are missing.
     fn linked(&self, state: &State, spec: &ServiceSpec) -> ServiceSpec {
         let present = |id: NetworkId| {
             let declared = self.items.iter().find_map(|item| match &item.content {

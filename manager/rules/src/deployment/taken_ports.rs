@@ -1,4 +1,4 @@
-//! The ports that a deployment has published, and that other programs use.
+//! Finds ports that a deployment has published but that other programs already use.
 
 use shoal_model::Service;
 use shoal_model::spec::PublishMode;
@@ -10,7 +10,7 @@ use shoal_store::State;
 /// the condition `port_taken`.
 pub fn failure(state: &State, stack: &Stack, service: &Service) -> Option<String> {
     let good = stack.earlier.iter().rfind(|version| version.state == DeploymentState::Completed);
-    // The parts of a version that is deployed again are those of the current deployment.
+    // If that version is being deployed again, its parts belong to the current deployment.
     let id = good.map(|it| if it.number == stack.current.number { &stack.current } else { it });
     let is_known = |protocol, published| {
         let parts = id.into_iter().flat_map(|version| state.parts_of(version.deployment_id));

@@ -1,5 +1,5 @@
-//! Whether an update may start a task beside another that writes the same volume. See "Uploads" in
-//! docs/guides/volumes.md.
+//! Decides whether an update may start a new task while an old task still writes the same volume.
+//! See "Uploads" in docs/guides/volumes.md.
 
 use super::sqlite::{self, Answers};
 use crate::data::database::is_database;
@@ -28,9 +28,9 @@ pub fn obstacle(state: &State, spec: &ServiceSpec, answers: &Answers) -> Option<
     let clauses = [
         (
             is_database(spec),
-            "it is a database, which a second server on the same files would corrupt",
+            "it is a database, and a second server on the same files would corrupt it",
         ),
-        (is_fenced, "its tasks are fenced, so a slot never runs twice"),
+        (is_fenced, "its tasks are fenced, so a slot never runs two tasks at once"),
         (spec.task.node_network == Some(NodeNetwork::Host), "it uses the network of its host"),
         (spec.host_ports().next().is_some(), "both tasks would need the same port of their node"),
         (spec.task.placement.max_replicas_per_node == 1, "it has `max_replicas_per_node: 1`"),
@@ -59,5 +59,5 @@ pub fn warning(
     let stored = state.service_by_name(&spec.name);
     let is_news = stored.is_none_or(|it| it.may_share_volumes || !is_wanted(&it.spec));
     let why = obstacle(state, spec, answers).filter(|_| is_wanted(spec) && (is_plan || is_news))?;
-    Some(format!("`{}` is updated stop-first although it asks for start-first: {why}", spec.name))
+    Some(format!("`{}` is updated stop-first although it specifies start-first: {why}", spec.name))
 }

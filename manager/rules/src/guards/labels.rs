@@ -6,7 +6,7 @@ use shoal_store::State;
 use shoal_traefik::Translation;
 use std::collections::BTreeSet;
 
-/// The most routes that a refusal names.
+/// Maximum number of routes that a refusal lists.
 const NAMES_MAX: usize = 10;
 
 const UNSEEN: &str = "\
@@ -24,8 +24,9 @@ pub(super) fn review(state: &State, settings: &TraefikSettings) -> Review {
         let shown = Vec::from_iter(shown).join(", ");
         let more = if names.len() > NAMES_MAX { " and more" } else { "" };
         format!(
-            "Traefik's labels would open {shown}{more} to the internet.\n{UNSEEN}\n`shoal swarm update \
-             --traefik-labels` lists the routes and asks. In a request, accept them with `Shoal.TraefikReviewed`."
+            "Traefik's labels would open {shown}{more} to the internet.\n{UNSEEN}\nRun `shoal \
+             swarm update --traefik-labels` to review and confirm the routes. In an API request, \
+             accept them with `Shoal.TraefikReviewed`."
         )
     });
     Review { refusal, warnings: vec![UNSEEN.to_owned()], ..Review::default() }

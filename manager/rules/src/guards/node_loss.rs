@@ -1,4 +1,4 @@
-//! What the death of a node would cost besides its tasks and its named volumes.
+//! Describes what would be lost if a node failed, in addition to its tasks and named volumes.
 
 use crate::data::inventory::{self, NodeData};
 use crate::ingress::dns_lookups::Advice;
@@ -35,7 +35,8 @@ fn with_dependents<'a>(state: &'a State, mut lost: Vec<&'a Service>) -> Vec<&'a 
     lost
 }
 
-/// Names the data on the node that is in no named volume, and so has no copy and no backup.
+/// Describes the data on the node that is outside named volumes, and so has no standby copy and no
+/// backup.
 pub fn other_data(state: &State, node_id: NodeId) -> Vec<String> {
     let found = inventory::on_node(state, node_id).into_iter().filter_map(|data| match data {
         NodeData::Volume(_) => None,

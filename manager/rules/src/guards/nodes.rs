@@ -1,5 +1,4 @@
-//! What the drain or the removal of a node means for the data on it, and for the clients of its
-//! routes.
+//! Checks how draining or removing a node affects the data on it, and the clients of its routes.
 
 use crate::Failure;
 use crate::data::inventory::{self, NodeData};
@@ -39,8 +38,8 @@ pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
             }
             NodeData::HostPath { path, service } => {
                 lines += &format!(
-                    "  path `{path}` of service `{service}`, which only you can move: see `shoal \
-                     node assign-path --help`\n"
+                    "  path `{path}` of service `{service}`, which must be moved manually: see \
+                     `shoal node assign-path --help`\n"
                 );
                 warnings.push(format!(
                     "service `{service}` has its data in `{path}` on {node}: its tasks stop until \
@@ -55,7 +54,7 @@ pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
             }
         }
     }
-    // The drain of a node that is down stops nothing.
+    // Draining a node that is already down stops no tasks, so it is not refused for that reason.
     let is_down = state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
     let stops_tasks = !lines.is_empty() && !is_down;
     let stop_refusal = stops_tasks.then(|| {
@@ -81,8 +80,8 @@ pub fn check_drain_keeps_databases(state: &State, id: NodeId) -> Result<(), Fail
     database_refusal(state, id).map_or(Ok(()), |why| Err(Failure::precondition(why)))
 }
 
-/// Many images declare a `VOLUME` for a cache, so only a database's anonymous volume blocks a
-/// drain.
+/// Returns the refusal for a drain that would leave a database's files behind. Only a database's
+/// anonymous volume blocks a drain, because many images declare a `VOLUME` just for a cache.
 fn database_refusal(state: &State, id: NodeId) -> Option<String> {
     let node = state.node(id).filter(|node| !node.is_down())?.display_name();
     let lines = inventory::on_node(state, id).into_iter().filter_map(|data| match data {
@@ -101,13 +100,13 @@ fn database_refusal(state: &State, id: NodeId) -> Option<String> {
     })
 }
 
-/// The warnings about a node's removal, which the user reads once it is done.
+/// Returns the warnings about a node's removal, which are shown to the user after the removal.
 pub(super) fn removal_warnings(state: &State, lookups: &Lookups, id: NodeId) -> Vec<String> {
     let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
     let tokens = formers.filter(|former| former.node_id == id).flat_map(|former| {
         let root = state.access_port().map(|_| {
-            "it also knew the key of the access port's root: if you don't trust the machine, \
-                 run `shoal access open --new-root`, and let everybody log in again"
+            "the node also had the key of the access port's root certificate: if you don't trust \
+             the machine, run `shoal access open --new-root`, and have all users log in again"
                 .to_owned()
         });
         [format!("the join tokens were rotated: {}", former.advice())].into_iter().chain(root)
@@ -139,14 +138,15 @@ pub(super) fn records_refusal(state: &State, lookups: &Lookups, id: NodeId) -> O
     all.retain(|it| it.is_total && it.stale.values().any(|owner| owner.fate == Fate::Up));
     (!all.is_empty()).then(|| {
         format!(
-            "{}\nChange that first, and wait until the old records' TTL has passed. With --force, \
-             these sites are down until then",
+            "{}\nChange the DNS records first, and wait until the old records' TTL has passed. \
+             With --force, these sites are down until then",
             Vec::from_iter(all.iter().map(Advice::text)).join("\n")
         )
     })
 }
 
-/// What would be lost with the node's machine. `purge`: its data is deleted too.
+/// Returns a refusal that lists what would be lost with the node's machine. If `purge` is true, the
+/// machine's data is deleted too.
 pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<String> {
     if state.nodes().all(|node| node.id == id) {
         let refusal = "it is the last node: removing it deletes the cluster's services and secrets. Use \
@@ -164,8 +164,8 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     let (mut volumes, mut lines) = (Vec::new(), Vec::new());
     for data in inventory::on_node(state, id) {
         match data {
-            // No slot is bound to the volume of a global or a removed service, but a purge deletes
-            // its data too.
+            // Ignore a volume to which no slot is bound, such as that of a global or removed
+            // service, unless a purge would delete its data.
             NodeData::Volume(volume) if !purge && volume.bound_slots.is_empty() => {}
             NodeData::Volume(volume) => volumes.push(format!("`{}`", volume.name)),
             NodeData::HostPath { path, service } => lines.push(format!(
@@ -188,8 +188,8 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// Refuses to lose a standby copy or earlier data of `volume` that is on the node `id`, and may be
-/// needed.
+/// Refuses a change that would lose a standby copy or earlier data of `volume` on the node `id`, if
+/// that data may still be needed.
 pub(super) fn spare_data(
     state: &State,
     volume: &Volume,
@@ -201,10 +201,11 @@ pub(super) fn spare_data(
         && volume.node_id != id
         && state.ready_node(volume.node_id).is_some();
     let way_out = if has_copy && !is_safe_elsewhere {
-        "has a standby copy there, which may be all that is left of it: use `shoal volume failover`"
+        "has a standby copy on that node, which may be its only remaining data: use `shoal volume \
+         failover`"
     } else if purge && volume.status.former.iter().any(|former| former.node_id == id) {
-        "has earlier data in a retained volume there: remove that with `shoal volume rm` on the \
-         machine"
+        "has earlier data in a retained volume on that node: remove the retained volume with \
+         `shoal volume rm` on the machine"
     } else {
         return None;
     };

@@ -20,7 +20,7 @@ use std::path::Path;
 /// Files below these paths belong to the running system, and don't count as data.
 const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 
-/// What it takes to replace the node.
+/// Returns the plan for replacing the node.
 pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Replacement {
     let is_lost = state.ready_node(node.id).is_none();
     let (mut volumes, mut left_behind) = (Vec::new(), Vec::new());
@@ -34,7 +34,8 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
                  and run `shoal node assign-path NODE {path}`"
             )),
             NodeData::Unmanaged(files) if is_lost => left_behind.push(format!(
-                "{files} has no copy and no backup: if the machine may still start, try that first"
+                "{files} has no standby copy and no backup: if the old machine might still boot, \
+                 try that first"
             )),
             NodeData::Unmanaged(files) => {
                 left_behind.push(format!("{files} would be lost: {}", files.advice()));
@@ -66,7 +67,8 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
     }
     let refusal = (!obstacles.is_empty()).then(|| {
         format!(
-            "not all of its data would be transferred:\n{}\n--force replaces the machine anyway",
+            "not all of its data would be transferred:\n{}\nUse --force to replace the machine \
+             anyway",
             obstacles.join("\n")
         )
     });
@@ -134,7 +136,7 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
             Rescue::Failover { .. } | Rescue::Restore { .. } => {
                 "would go back to older data than its peers have, which can break a replicated database"
             }
-            _ => "has no usable copy and no backup",
+            _ => "has no usable standby copy and no backup",
         };
         return Some(format!(
             "volume `{name}` {risk}. {}. To reset it, add the new machine with `shoal machine add`, \
@@ -149,7 +151,8 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
             volume.used_by.join(", ")
         )),
         Rescue::Stranded if is_lost => Some(format!(
-            "volume `{name}` has no usable copy and no backup: if the machine may still start, try that first"
+            "volume `{name}` has no usable standby copy and no backup: if the old machine might \
+             still boot, try that first"
         )),
         Rescue::Stranded => Some(format!(
             "volume `{name}` is on a device or a plugin of that machine, and can't be moved"
@@ -190,7 +193,8 @@ fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
         let holder = state.node_name(volume.node_id);
         if volume.status.copies.iter().any(|copy| copy.node_id == id) {
             notes.push(format!(
-                "it has a standby copy of volume {name}, which is on {holder}: the cluster makes another"
+                "it has a standby copy of volume {name}, which is on {holder}: the cluster \
+                 creates a new standby copy"
             ));
         } else if volume.status.former.iter().any(|former| former.node_id == id) {
             notes.push(format!("volume {name} is on {holder} already"));

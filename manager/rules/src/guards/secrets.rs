@@ -34,7 +34,8 @@ fn rollback_specs(state: &State, service: &Service) -> Vec<ServiceSpec> {
     let update = service.update_status.as_ref().map(|status| status.state);
     if let Some(update) = update.filter(|update| update.is_moving() || update.is_paused()) {
         specs.extend(service.history.last_completed().map(|it| ServiceSpec::clone(&it.spec)));
-        // During a rollback, the previous version is the one that is being left.
+        // Skip the previous version during a rollback, because it is the version that the service
+        // is rolling back from.
         specs.extend(service.rollback_spec(true).filter(|_| !update.is_rollback()));
     }
     specs

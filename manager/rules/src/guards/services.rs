@@ -1,4 +1,4 @@
-//! The warnings about what is new in the spec of a service.
+//! Warnings about settings that are new in a service's spec.
 
 use super::spelling;
 use crate::cluster::platforms;
@@ -14,8 +14,9 @@ use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Each warning is given once, when the service gets the setting. `siblings` names the services
-/// that are deployed together with it. `spec` need not be valid.
+/// Returns the warnings for `spec`, which need not be valid. Each warning is given only once, when
+/// the service first gets the setting. `siblings` names the services that are deployed together
+/// with it.
 pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) -> Vec<String> {
     let before = live_spec(state, &spec.name);
     let mut warnings = fencing_warnings(state, spec, before);
@@ -43,8 +44,8 @@ pub fn warnings(state: &State, spec: &ServiceSpec, siblings: &BTreeSet<String>) 
     warnings
 }
 
-/// Warns that a service of 0.1.0 now starts a new task before the old one stops. That version did
-/// not record whether `stop-first` was written, so the user may have meant it.
+/// Warns that a service created by Shoal 0.1.0 will start a new task before the old one stops. That
+/// version did not record whether the user specified `stop-first`, so it may have been intended.
 fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
     let gains = stored.defaults == Defaults::Swarm
         && defaults::after_change(state, stored, spec, false).apply_to(spec);
@@ -112,8 +113,8 @@ fn relabelled_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Op
     (is_new && state.identities().next().is_some()).then(|| {
         let place = stored.stack().map_or("no stack".to_owned(), |name| format!("stack `{name}`"));
         format!(
-            "`{}` still belongs to {place} for viewers and deployers, whatever its label says: to move it, remove it \
-             and create it again",
+            "`{}` still belongs to {place} for the permissions of viewers and deployers, \
+             regardless of its label: to move it, remove it and create it again",
             spec.name
         )
     })
@@ -125,8 +126,8 @@ fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> O
     let route = state.routes_of(stored.id).next()?;
     (spec.routes.is_empty() && !spec.has_traefik_labels()).then(|| {
         format!(
-            "`{}` loses the route `{}`, and has none left. If that is not intended: Docker's \
-             client ignores `x-routes`, and needs the label `shoal.routes`",
+            "`{}` loses its last route `{}`. If that is not intended, set the label \
+             `shoal.routes`: Docker's client ignores `x-routes`",
             spec.name, route.spec.key
         )
     })
@@ -155,17 +156,18 @@ fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<St
     let lost = Vec::from_iter(&variables(before) - &variables(spec));
     (!lost.is_empty()).then(|| {
         format!(
-            "`{}` no longer gets {} from a secret. If that is not intended: Docker's client \
-             ignores `x-secret-env`, and needs the label `shoal.secret-env`",
+            "`{}` no longer gets {} from a secret. If that is not intended, set the label \
+             `shoal.secret-env`: Docker's client ignores `x-secret-env`",
             spec.name,
             lost.join(", ")
         )
     })
 }
 
+/// Warns when values filled in by Docker's client override the defaults of a service with a route.
 /// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a
-/// monitor window of 5 s. These can't be told from values that the user wrote, so they take effect,
-/// and override the defaults of a service with a route.
+/// monitor window of 5 s. These can't be distinguished from values that the user specified, so they
+/// take effect.
 fn filled_in_warning(
     state: &State,
     spec: &ServiceSpec,
@@ -180,7 +182,7 @@ fn filled_in_warning(
     (is_filled_in(spec) && !before.is_some_and(is_filled_in)).then(|| {
         format!(
             "`{}` has a route, but its spec says stop-first, which Docker's client adds to any \
-             `--update-*` flag: for updates without a gap, use `--update-order start-first \
+             `--update-*` flag: for zero-downtime updates, use `--update-order start-first \
              --update-failure-action rollback`",
             spec.name
         )
@@ -204,8 +206,11 @@ fn fencing_warnings(
     if is_fenced(spec) && !before.is_some_and(is_fenced) {
         let after = fencing::signal_after(state.heartbeats().fence_timeout);
         let is_bound = spec.mode == ServiceMode::Global || has_only_local_volumes(state, spec);
-        let needless =
-            if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
+        let needless = if is_bound {
+            "; they can't move to another node, so `--on-partition keep` is safe"
+        } else {
+            ""
+        };
         warnings.push(format!(
             "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
              contact to the managers, and all of them stop if the managers lose their quorum{needless}"
@@ -221,7 +226,7 @@ fn fencing_warnings(
         if !before.is_some_and(|before| fails_over(before, volume)) {
             warnings.push(format!(
                 "volume `{volume}` fails over automatically: `{name}` is stopped when its node \
-                 loses contact with the managers, also if they only lose their quorum"
+                 loses contact with the managers, or when the managers lose their quorum"
             ));
         }
     }
@@ -229,8 +234,8 @@ fn fencing_warnings(
         |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
     if conflicts(spec) && !before.is_some_and(conflicts) {
         warnings.push(format!(
-            "`{name}` is updated stop-first although it asks for start-first: `--on-partition \
-             stop` never runs a slot twice"
+            "`{name}` is updated stop-first although it specifies start-first: `--on-partition \
+             stop` never runs two tasks in one slot"
         ));
     }
     warnings
@@ -277,7 +282,7 @@ fn affinity_warnings(
     warnings
 }
 
-/// Says that the cluster does not read a service's labels for Traefik.
+/// Warns that the cluster does not read a service's Traefik labels.
 fn traefik_warning(
     state: &State,
     spec: &ServiceSpec,
@@ -293,14 +298,14 @@ fn traefik_warning(
     (is_first && state.traefik_settings().is_none()).then(|| hint.to_owned())
 }
 
-/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy`
-/// always sends them.
+/// Warns that the replica count in `spec` has no effect. This is not an error, because `docker
+/// stack deploy` always sends a count.
 fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
     let asked = spec.autoscaled_replicas()?;
     let kept = before?.autoscaled_replicas()?;
     (asked != kept).then(|| {
         format!(
-            "`{}` is autoscaled, so it does not get {asked} replicas: change the range of \
+            "`{}` is autoscaled, so it is not scaled to {asked} replicas: change the range of \
              `--autoscale` or of the label `shoal.autoscale`",
             spec.name
         )

@@ -10,7 +10,7 @@ const SETTINGS: &str = "apart autoscale cloud-metadata cpu-shares devices down-l
     rebalance rebalance-after replica-group routes schedule secret-env shm-size sticky time-zone \
     update-deadline";
 
-/// Names the setting that the label was probably meant to be.
+/// Returns a warning that names the setting for which the label is probably a misspelling.
 pub(super) fn warning(label: &str) -> Option<String> {
     let name = label.strip_prefix(PREFIX)?;
     let slips_max = if name.len() <= "routes".len() { 1 } else { 2 };

@@ -38,8 +38,9 @@ fn option_warnings(state: &State, items: &[Item]) -> Vec<String> {
         .collect();
     let warning = |name| {
         format!(
-            "volume `{name}` keeps its old `driver_opts` on the nodes that have it: give it another name, \
-             or remove the stack, and then the volume and its data with `shoal volume rm {name}` on each of them"
+            "volume `{name}` keeps its old `driver_opts` on the nodes that have it: rename the \
+             volume; or remove the stack, then delete the volume and its data with `shoal volume \
+             rm {name}` on each of those nodes"
         )
     };
     changed.into_iter().map(warning).collect()

@@ -4,7 +4,7 @@ use shoal_model::VolumeId;
 use shoal_model::volume::VolumePolicy;
 use shoal_store::State;
 
-/// What the user should know before the volume gets `policy`, or keeps it.
+/// Returns the warnings to show before `policy` is applied to the volume, or kept on it.
 pub(super) fn warnings(state: &State, id: VolumeId, policy: &VolumePolicy) -> Vec<String> {
     let Some(volume) = state.volume(id) else { return Vec::new() };
     let mut warnings = Vec::new();

@@ -1,5 +1,5 @@
-//! Detects where a service's spec lets clients bypass the access control of one of its routes.
-//! Pure.
+//! Detects where a service's spec lets clients bypass the access control of one of its routes. Does
+//! no I/O.
 
 use shoal_model::ServiceSpec;
 use shoal_model::route::RouteSpec;
@@ -96,7 +96,8 @@ fn detour(routes: &[&RouteSpec], other: &RouteSpec, guarded: &RouteSpec) -> Opti
     let own = other.key.path.as_str();
     let path = match strips(other) {
         true => format!("{own}{seen}"),
-        // An application with both a protected and an open host can tell them apart by host name.
+        // This is not a bypass: an application with both a protected and an open host can tell them
+        // apart by host name.
         false if seen.is_empty() => return None,
         // On the protected host itself, such a route is a deliberate exception.
         false if is_below(own, seen) && other.key.host != guarded.key.host => own.to_owned(),
@@ -114,8 +115,8 @@ mod tests {
     use super::*;
     use shoal_model::spec::PublishMode;
 
-    /// Each word is a route. `!` gives it a login, `?` allowed addresses, `-` strips its prefix,
-    /// and `+` gives it another port.
+    /// Parses one route from each word. `!` adds a login, `?` adds allowed addresses, `-` strips
+    /// the route's prefix, and `+` uses another port.
     fn routes(text: &str) -> Vec<RouteSpec> {
         let route = |word: &str| {
             let key = word.trim_end_matches(['!', '?', '-', '+']).parse().unwrap();

@@ -63,8 +63,9 @@ pub fn change(
     Ok(())
 }
 
-/// Records that a node should leave the ingress, and returns its progress. It stays out of service
-/// for at least `hold` after the wait. A node that runs no proxy has nothing to leave.
+/// Records that a node should leave the ingress, and returns its progress. The node stays out of
+/// service for at least `hold` after the wait. A node that runs no proxy is not in the ingress, so
+/// it need not leave.
 pub fn depart(
     state: &State,
     ingress_nodes: &mut Entrance,
@@ -114,12 +115,14 @@ fn check_addresses(
     for address in addresses {
         if !can_be_visited(*address) {
             return Err(Failure::invalid(format!(
-                "clients can't reach node `{name}` at `{address}`: give the address that they connect to"
+                "clients can't reach node `{name}` at `{address}`: specify the address that they \
+                 connect to"
             )));
         }
         if ingress_nodes.floating.contains_key(address) {
             return Err(Failure::precondition(format!(
-                "`{address}` is a floating IP: give an address that belongs only to node `{name}`"
+                "`{address}` is a floating IP: specify an address that belongs only to node \
+                 `{name}`"
             )));
         }
         let mut others = ingress_nodes.addresses.iter().filter(|(id, _)| **id != node.id);

@@ -1,4 +1,4 @@
-//! Which node holds a floating IP, and what each node is told about it.
+//! Decides which node owns each floating IP, and which instructions each node receives about it.
 //!
 //! An address moves only when its owner is out of service or can't hold it, and another node is
 //! known to be able to take it. So it never fails back automatically, and never moves without a
@@ -29,22 +29,22 @@ pub enum Answer {
     },
 }
 
-/// What the leader has learnt about one address in its term.
+/// The information that the leader has gathered about one floating IP during its term.
 #[derive(Debug, Clone, Default)]
 pub struct Knowledge {
     /// Each node's latest response. A node that has not responded yet has no entry.
     pub answers: BTreeMap<NodeId, Answer>,
-    /// The nodes that have lately failed to take the address.
+    /// The nodes that have recently failed to take over the address.
     pub shunned: BTreeSet<NodeId>,
     pub leader: Option<NodeId>,
     /// The result of the last provider call for the current owner.
     pub assignment: Option<Result<(), Quote>>,
 }
 
-/// The next step of one address.
+/// The next step for one floating IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// `None` once a removed address has left all nodes.
+    /// The address's next state, or `None` once a removed address has been released by all nodes.
     pub next: Option<FloatingAddress>,
     /// The owner must drain its connections, and the address moves after that.
     pub hands_over: bool,
@@ -95,7 +95,7 @@ impl Knowledge {
     }
 }
 
-/// Decides about one address.
+/// Decides the next step for one floating IP.
 pub fn step(
     state: &State,
     ingress_nodes: &Entrance,
@@ -185,7 +185,7 @@ pub fn loses_clients(state: &State, ingress_nodes: &Entrance, floating: &Floatin
     !floating.is_settled || hinders_holder || has_failed(state, ingress_nodes, holder)
 }
 
-/// The eligible nodes that clients should go to.
+/// Returns the eligible nodes that clients should be sent to.
 ///
 /// Without a route no proxy runs, and the address only serves published ports. Then the nodes' own
 /// states decide.
@@ -206,8 +206,8 @@ pub(super) fn fittest(
     ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, id)| id).collect()
 }
 
-/// An owner whose daemon is unreachable keeps the address, since its proxy may still be serving.
-/// Its ingress status decides instead.
+/// Whether the node is unfit to own the address. An established owner whose daemon is unreachable
+/// is not unfit, since its proxy may still be serving; its ingress status decides instead.
 fn is_unfit(stored: &FloatingAddress, known: &Knowledge, id: NodeId) -> bool {
     let is_established = stored.holder == Some(id) && stored.is_settled;
     let is_doubtful = matches!(known.answers.get(&id), Some(Answer::Silence { .. }))
@@ -238,11 +238,12 @@ fn successor(
     known: &Knowledge,
     fittest: &BTreeSet<NodeId>,
 ) -> Option<NodeId> {
-    // Before its first placement, an address may be in use by a machine outside the cluster.
+    // Before the first assignment, require a successful probe, because a machine outside the
+    // cluster may be using the address.
     let is_ready = |role: Role| stored.holder.is_some() || role == Role::Probe;
     let ready = fittest.iter().copied().filter(|id| known.fulfilled(*id).is_some_and(is_ready));
-    // The leader's own response arrives first. A new address can afford to wait for the other
-    // nodes' responses.
+    // For a new address, wait until all candidates have responded. Otherwise the leader would be
+    // chosen, because its own response arrives first, and a new address can afford to wait.
     if stored.holder.is_none() && fittest.iter().any(|id| !known.answers.contains_key(id)) {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Users' requests about floating IPs, and the views that they get.
+//! Handles users' requests about floating IPs, and builds the views that they are shown.
 
 use super::floating::fittest;
 use crate::Failure;
@@ -16,7 +16,8 @@ use std::net::IpAddr;
 /// The longest name that Linux gives to a network interface.
 const INTERFACE_BYTES_MAX: usize = 15;
 
-/// Adds an address, or changes its mover. An address that has an owner stays there.
+/// Adds a floating IP, or changes the mechanism that moves it. An address that already has an owner
+/// stays on that node.
 pub(super) fn put(
     state: &State,
     ingress_nodes: &mut Entrance,
@@ -54,8 +55,8 @@ pub(super) fn remove(ingress_nodes: &mut Entrance, address: IpAddr) -> Result<()
     Ok(())
 }
 
-/// What becomes of the floating IPs in a restored cluster, which may be a copy whose original still
-/// serves.
+/// Resets the floating IPs in a restored cluster, which may be a copy whose original is still
+/// serving.
 ///
 /// An address on a local link loses its owner, so the link is probed again before a node takes it.
 /// A provider's address can't be probed, so the user has to add it again.
@@ -83,8 +84,8 @@ fn check_unused(
     address: IpAddr,
     mover: &Mover,
 ) -> Result<(), Failure> {
-    // An owner reports a floating IP among its machine's addresses, and a provider's floating IP
-    // may be configured on every machine.
+    // A node may legitimately list the address as its own: an owner reports a floating IP among its
+    // machine's addresses, and a provider's floating IP may be configured on every machine.
     let may_be_listed = mover.is_provider() || ingress_nodes.floating.contains_key(&address);
     let lists_it = |node: &Node| {
         node.description.as_ref().is_some_and(|found| found.local_addresses.contains(&address))
@@ -104,7 +105,7 @@ fn check_unused(
         networks.find(|network| !mover.is_provider() && is_reserved(network, address))
     {
         return Err(Failure::invalid(format!(
-            "`{address}` stands for the whole network {network}: choose a host address"
+            "`{address}` is a reserved address of the network {network}: choose a host address"
         )));
     }
     if let Some(network) = state.networks().find(|network| network.subnets.contains(address)) {
@@ -123,7 +124,8 @@ fn is_reserved(network: &IpNet, address: IpAddr) -> bool {
         && (address == network.network() || (address.is_ipv4() && address == network.broadcast()))
 }
 
-/// The addresses by which others know a node: the confirmed ones, and those that the cluster uses.
+/// Returns the addresses at which others reach a node: the confirmed ones, and those that the
+/// cluster uses.
 pub fn own_addresses(ingress_nodes: &Entrance, node: &Node) -> Vec<IpAddr> {
     let description = node.description.as_ref();
     let advertised = description.and_then(|found| found.control_addr).map(|socket| socket.ip());
@@ -196,15 +198,15 @@ fn explain(state: &State, address: IpAddr, floating: &FloatingAddress) -> Option
             format!("node `{node}` has no Ethernet interface `{name}` for `{address}`")
         }
         (Obstacle::NoLink, Mover::Hetzner(_)) => format!(
-            "node `{node}` can't take `{address}`, because no server at Hetzner has its address; \
-             `shoal ingress address` confirms its public one"
+            "`{address}` can't be assigned to node `{node}`, because no Hetzner server has the \
+             node's address; confirm its public address with `shoal ingress address`"
         ),
         (Obstacle::NoLink, _) => format!(
             "node `{node}` is in no subnet that contains `{address}`; specify its interface with `--interface`"
         ),
         (Obstacle::LinkDown, _) => format!("the link for `{address}` is down on node `{node}`"),
         (Obstacle::Failed(quote), _) => {
-            return Some((format!("node `{node}` failed to take `{address}`"), quote.clone()));
+            return Some((format!("node `{node}` failed to acquire `{address}`"), quote.clone()));
         }
     };
     Some((words, Quote::default()))

@@ -1,4 +1,5 @@
-//! The decisions about a floating IP, among the ingress nodes 1, 2 and 3. Node 1 leads.
+//! Tests the decisions about a floating IP among the ingress nodes 1, 2 and 3. Node 1 is the
+//! leader.
 
 use super::*;
 use crate::ingress::forget_holders;
@@ -153,7 +154,7 @@ impl World {
         world
     }
 
-    /// Node 2 holds the address.
+    /// Creates a setup in which node 2 owns the address.
     fn settled(mover: Mover) -> Self {
         let mut world = Self::new(mover);
         world.known.assignment = Some(Ok(()));
@@ -178,7 +179,7 @@ impl World {
         self.known.answers.insert(id(number), Answer::Given { role, obstacle });
     }
 
-    /// Every node does what it is told.
+    /// Makes every node carry out its instructions.
     fn obey(&mut self) {
         (1..=3).for_each(|number| self.answer(number, self.role(number), None));
     }

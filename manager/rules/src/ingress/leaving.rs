@@ -52,7 +52,7 @@ pub fn progress(
 /// service since its [`Member::since`].
 ///
 /// Each mechanism that sends clients to a node has a clause here. A clause delays the node only
-/// while waiting helps, so it does not if no other node is eligible for that mechanism.
+/// while waiting helps, so there is no delay if no other node is eligible for that mechanism.
 /// [`progress`] applies the user's timeout.
 fn awaited(
     state: &State,
@@ -90,15 +90,18 @@ pub(crate) fn sole_way_in(state: &State, node_id: NodeId) -> Option<String> {
         ingress_nodes.floating.iter().find(|(_, floating)| is_stuck(floating))
     {
         return Some(format!(
-            "no other node can take the floating IP {address} (see `shoal ingress floating ls`)"
+            "no other node can take over the floating IP {address} (see `shoal ingress floating \
+             ls`)"
         ));
     }
     let has_address =
         |id: &NodeId| *id != node_id && ingress_nodes.addresses_of(*id).next().is_some();
-    (is_in_records(state, ingress_nodes, node_id) && !ingress_nodes.members.keys().any(has_address)).then(|| {
-        "the DNS records point to no other node (`shoal ingress address` confirms the address of one)"
-            .to_owned()
-    })
+    (is_in_records(state, ingress_nodes, node_id) && !ingress_nodes.members.keys().any(has_address))
+        .then(|| {
+            "the DNS records point to no other node (confirm another node's address with `shoal \
+         ingress address`)"
+                .to_owned()
+        })
 }
 
 fn is_in_records(state: &State, ingress_nodes: &Entrance, node_id: NodeId) -> bool {

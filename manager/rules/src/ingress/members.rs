@@ -46,7 +46,7 @@ pub fn is_out_of_service(state: &State, node: &Node) -> bool {
 pub fn is_followed(state: &State) -> bool {
     let Some(ingress_nodes) = state.ingress_nodes() else { return false };
     let followers = [
-        // DNS records name only confirmed addresses.
+        // Managed DNS records depend on the nodes in service, and contain only confirmed addresses.
         !ingress_nodes.addresses.is_empty(),
         !ingress_nodes.departures.is_empty(),
         ingress_nodes.floating.values().any(|floating| !floating.is_removed),

@@ -43,7 +43,7 @@ use shoal_model::ingress::Entrance;
 use shoal_model::store::command::{Object, StoreAction};
 use shoal_store::State;
 
-/// A copy of the stored ingress object to change, or a new one.
+/// Returns a modifiable copy of the stored ingress object, or a new object if there is none.
 pub fn current(state: &State) -> Entrance {
     state.ingress_nodes().map(|stored| Entrance::clone(stored)).unwrap_or_default()
 }

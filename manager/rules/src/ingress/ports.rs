@@ -19,12 +19,12 @@ const FIRST_CLIENT_WAIT: Duration = Duration::from_secs(45);
 /// The leader's latest check results for each ingress node.
 pub type IngressFindings = BTreeMap<NodeId, NodeFindings>;
 
-/// What prevents the clients of one ingress node from getting responses.
+/// The problems that prevent the clients of one ingress node from getting responses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeFindings {
-    /// What closes port 80 and port 443, if anything does.
+    /// The barrier that closes port 80 and port 443 respectively, if there is one.
     pub closed: [Option<Barrier>; 2],
-    /// What the node says about a proxy that does not run.
+    /// The node's error message, if its proxy is not running.
     pub problem: Option<String>,
     pub outages: Vec<Outage>,
     /// See [`shoal_model::ingress::Member::is_balanced`].
@@ -56,10 +56,10 @@ pub fn silent_addresses(standings: &IngressFindings) -> Vec<(NodeId, IpAddr)> {
     silent.filter(|(_, address)| is_testable(*address)).collect()
 }
 
-/// What closes a port.
+/// The reason why a port is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Barrier {
-    /// No proxy runs, as when another program has one of its ports.
+    /// No proxy is running, for example because another program has bound one of its ports.
     NoProxy,
     /// The rules of the node's own firewall.
     Firewall,
@@ -190,9 +190,10 @@ mod tests {
     use super::*;
     use shoal_model::route::proxy::ProxyHealth;
 
-    /// Each word is a look, 30 s after the one before: the firewall (`o`pen, `r`estricted,
-    /// `c`losed), whether another node connects (`+`, `-`, or `?` if none was asked), and the
-    /// clients so far. The result has a letter for each barrier.
+    /// Each word of `looks` is one check, 30 s after the previous one. It gives the firewall
+    /// (`o`pen, `r`estricted, `c`losed), whether another node connects (`+`, `-`, or `?` if none
+    /// has tried), and the number of clients so far. `expected` has one letter per check, for the
+    /// barrier found.
     #[track_caller]
     fn check(mut watch: NodeWatch, looks: &str, expected: &str) {
         let look = |(round, word): (u64, &str)| {

@@ -13,17 +13,18 @@ use std::time::Duration;
 /// uses that time to reconnect to the other nodes.
 const RECOVERY_PLANNED: Duration = Duration::from_secs(3);
 /// How long a proxy must serve after its first failure before its node is back in service. Each
-/// further failure doubles that.
+/// further failure doubles this time.
 const RECOVERY_FIRST: Duration = Duration::from_secs(10);
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
-/// A failure that comes this long after the last one counts as a first one.
+/// A node's failure count is reset if this much time has passed since its last failure.
 const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(1_800);
 
 /// Within this time a new proxy has detected a load balancer, even one that sends health checks
 /// only once a minute.
 const BALANCER_SEEN_WITHIN: Duration = Duration::from_secs(200);
 
-/// What the leader's checks say about one node at this moment. The default is "nothing".
+/// The current results of the leader's checks of one node. The default value means that nothing is
+/// known.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Evidence {
     /// A check of the node has completed, whatever its result.
@@ -53,8 +54,8 @@ pub fn watched(state: &State) -> Vec<&Node> {
     nodes.filter(|node| runs_proxy(state, node)).collect()
 }
 
-/// Brings `ingress_nodes`, a copy of the stored one, up to date. A node about which nothing is
-/// known keeps its health.
+/// Updates `ingress_nodes`, a copy of the stored set, with the check results. A node without
+/// results keeps its health status.
 pub fn settle(
     state: &State,
     ingress_nodes: &mut Entrance,
@@ -115,7 +116,8 @@ fn is_still_needed(state: &State, stored: &Entrance, node_id: NodeId, now: Times
     }
     match progress(state, stored, node_id, now) {
         LeaveProgress::Waiting { .. } => true,
-        // The node that replaces it may have got its label only a moment ago.
+        // Keep the proxy of the last ingress node until the leave timeout, because the node that
+        // replaces it may have been labelled only a moment ago.
         LeaveProgress::Last => {
             now.since(member.since) < stored.settings.leave_timeout
                 && state.nodes().any(|node| is_ingress_node(node) && !node.is_down())
@@ -165,7 +167,8 @@ fn next_member(
     if was != Some(member.standing) {
         member.since = now;
     }
-    // A proxy that has just started has not seen the load balancer yet.
+    // Clear `is_balanced` only after the proxy has run for a while, because a proxy that has just
+    // started has not seen the load balancer's health checks yet.
     let is_forgotten = evidence.outcome == Some(ProxyOutcome::Serves)
         && evidence.started_at.is_some_and(|start| now.since(start) > BALANCER_SEEN_WITHIN);
     member.is_balanced = evidence.is_balanced || (member.is_balanced && !is_forgotten);

@@ -1,4 +1,4 @@
-//! The set of nodes in service, followed through time.
+//! Tests how the set of ingress nodes in service changes over time.
 
 use super::{Evidence, ProxyOutcome, change, current, depart, is_out_of_service, progress};
 use super::{is_settled, runs_proxy, settle, write};
@@ -50,7 +50,8 @@ impl World {
         world
     }
 
-    /// A confirmed address makes the leader keep the set.
+    /// Creates a cluster with one confirmed address, so that the leader maintains the set of
+    /// ingress nodes.
     fn followed() -> Self {
         let mut world = Self::new();
         world.confirm(1, &["192.0.2.1"]).unwrap();
@@ -107,7 +108,7 @@ impl World {
         self.edit(number, |node| node.spec.availability = Availability::Drain);
     }
 
-    /// `None` if that is refused.
+    /// Confirms the public addresses of node `number`. Returns `None` if the change is rejected.
     fn confirm(&mut self, number: u8, addresses: &[&str]) -> Option<()> {
         let state = self.store.view();
         let mut next = current(&state);

@@ -1,4 +1,4 @@
-//! What users are told about Traefik's labels: in plans, in warnings and in explanations.
+//! Messages about Traefik's labels, for plans, warnings and explanations.
 
 use shoal_model::control::LabelRouteChange;
 use shoal_model::route::traefik::{LabelRoute, LabelRouteState};

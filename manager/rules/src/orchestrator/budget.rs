@@ -60,7 +60,8 @@ fn blocker<'a>(inputs: &Inputs<'a>, task: &Task, pass: &mut Pass) -> Option<Unav
     })
 }
 
-/// Restores, resets and failovers of volumes don't wait, nor does a drain with the timeout 0.
+/// Whether the task may stop without waiting for its group. That is the case for a restore, reset
+/// or failover of its volume, and for a drain with the timeout 0.
 fn is_exempt(inputs: &Inputs<'_>, task: &Task) -> bool {
     let state = inputs.state;
     let drain = task.node_id.and_then(|id| state.node(id)?.drain());
@@ -118,7 +119,8 @@ pub(super) enum UpdateWait<'a> {
     Member(Unavailable<'a>),
 }
 
-/// `None` if the update's progress does not depend on its group.
+/// Returns what the update is waiting for. `None` if its progress does not depend on its replica
+/// group.
 pub(super) fn update_wait<'a>(
     inputs: &Inputs<'a>,
     progress: &Progress<'a>,
@@ -130,7 +132,8 @@ pub(super) fn update_wait<'a>(
     }
     let waiting =
         progress.at(&[Stage::Outdated, Stage::Preparing, Stage::Prepared, Stage::Cramped]);
-    // The slot of the missing member itself has nothing to stop.
+    // Skip slots without a running old task, such as the unavailable member's own slot: they have
+    // nothing to stop.
     let is_running = |old: &&Task| old.status.state == TaskState::Running;
     let waiting = waiting.filter(|step| step.old.iter().any(is_running));
     let blockers = waiting.map(|step| step.old.iter().find_map(|old| blocker(inputs, old, pass)));

@@ -15,7 +15,7 @@ use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceMode};
 
 /// Keeps the stable version at its full size, and the canary at its share, until release analysis
-/// ends it.
+/// ends the canary.
 pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
     if let Some(actions) = follow_outcome(inputs) {
         return Pass { actions, wake_after: None };

@@ -13,7 +13,7 @@ use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{NodeState, Service, ServiceMode, Task, TaskState};
 use shoal_store::holds_node;
 
-/// `fill` plans the tasks of the current run.
+/// Plans a scheduled job. The callback `fill` plans the tasks of the current run.
 pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce() -> Pass) -> Pass {
     let now = inputs.now.wall;
     let mut pass = Pass::default();
@@ -108,8 +108,8 @@ fn is_not_given_up(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     }
 }
 
-/// How the current run has ended, if it has. A lost node fails the run of a global job and does not
-/// hold up the next.
+/// Returns the result of the current run, or `None` if it has not ended. A lost node fails the run
+/// of a global job, and does not delay the next run.
 fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
     let own = || tasks(inputs).filter(|task| task.spec_version == inputs.service.spec_version);
     let is_open = |task: &Task| is_live(task) || holds_node(task);
@@ -121,7 +121,8 @@ fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
     let wanted = || own().filter(|task| is_wanted(task));
     let places = match inputs.service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
-        // After a leader change, a node gets no tasks until it has reported to the new leader.
+        // The run is not over while a node's state is unknown: after a leader change, a node gets
+        // its task only once it has reported to the new leader.
         ServiceMode::Global
             if inputs.state.nodes().any(|node| node.status.state == NodeState::Unknown) =>
         {

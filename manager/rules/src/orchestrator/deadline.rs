@@ -78,8 +78,9 @@ fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     Some(DEADLINE_DEFAULT + granted)
 }
 
-/// A new task that the default deadline must not stop. It may be a database that replays its log or
-/// migrates its files, which looks the same from outside as a version that never becomes ready.
+/// Returns a new task that the default deadline must not stop. It may be a database that replays
+/// its log or migrates its files, which looks the same from outside as a version that never becomes
+/// ready.
 pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option<&'a Task> {
     let is_starting = |task: &Task| {
         let status = &task.status;
@@ -88,7 +89,8 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
             && !status.ready
             && status.has_had_no_fault()
     };
-    // A slot counts as absent while its node is unreachable, but its task may still be recovering.
+    // Include `Absent` slots: their node is unreachable, but their task may still be recovering its
+    // data.
     let unfailed =
         progress.at(&[Stage::Moving, Stage::Absent]).filter(|step| step.failures.is_empty());
     let tasks = unfailed.flat_map(|step| step.tasks.live());
@@ -139,7 +141,7 @@ pub fn outlook(state: &State, service: &Service) -> String {
     };
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     if let Some(stack) = stack.filter(|stack| stack.current.state.is_running()) {
-        text += &format!("; `shoal stack abort {}` ends it now", stack.name);
+        text += &format!("; to end it now, run `shoal stack abort {}`", stack.name);
     }
     text
 }

@@ -17,7 +17,8 @@ pub(super) const fn start(task: &Task) -> StoreAction {
 /// Stops a task and keeps its record. If its node is lost, the same action also marks the task as
 /// given up, so the store rejects the action if the node has returned meanwhile.
 pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
-    // A task that was never told to run has no fence to wait for.
+    // A task that was only prepared has never run, so it can be given up without waiting for it to
+    // be fenced.
     let is_over =
         task.desired == TaskState::Ready || inputs.down_nodes.of(task) == NodePresence::Lost;
     if is_over && can_be_given_up(inputs, task) {
@@ -27,7 +28,8 @@ pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
     }
 }
 
-/// Stops a task because it does not serve. The store rejects that if the task has changed since.
+/// Stops a task that is not serving. The store rejects the action if the task has changed in the
+/// meantime.
 pub(super) fn stop_unless_changed(task: &Task) -> StoreAction {
     let task = Task { desired: TaskState::Shutdown, ..task.clone() };
     StoreAction::Update(Object::Task(Box::new(task)))
@@ -63,8 +65,9 @@ fn can_be_given_up(inputs: &Inputs<'_>, task: &Task) -> bool {
         && node.is_some_and(|node| node.is_down())
 }
 
-/// Returns how much longer a partitioned node may send connections to an unwanted task. A task that
-/// is given up receives its stop signal as soon as its own node returns.
+/// Returns how much longer a partitioned node may send connections to a task that should stop. The
+/// wait is needed because a task that is given up receives its stop signal as soon as its own node
+/// reconnects.
 fn draining_left(inputs: &Inputs<'_>, task: &Task) -> Duration {
     if task.skips_draining || !task.needs_network() || task.status.state != TaskState::Running {
         return Duration::ZERO;

@@ -194,7 +194,7 @@ pub fn check_move(state: &State, volume: &Volume, now: Moment) -> Result<(), Fai
     waits.next().map_or(Ok(()), |wait| Err(Failure::precondition(refusal(state, wait).to_string())))
 }
 
-/// Refuses a drain for the reason of [`drain_refusal`].
+/// Rejects a drain if [`drain_refusal`] returns a reason.
 pub fn check_drain(state: &State, node_id: NodeId, now: Moment) -> Result<(), Failure> {
     drain_refusal(state, node_id, now).map_or(Ok(()), |why| Err(Failure::precondition(why)))
 }

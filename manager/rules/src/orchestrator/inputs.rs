@@ -1,4 +1,4 @@
-//! The inputs of a decision about one service.
+//! The inputs for planning one service.
 
 use super::version::generation;
 use crate::data::replica_group::Members;
@@ -41,7 +41,7 @@ pub struct LeaderMemory<'a> {
 }
 
 impl LeaderMemory<'_> {
-    /// For a caller outside of the leader's loop.
+    /// Empty state, for callers outside of the leader's loop.
     pub const NONE: LeaderMemory<'static> = LeaderMemory {
         steady_for: None,
         down_for: &BTreeMap::new(),
@@ -51,7 +51,7 @@ impl LeaderMemory<'_> {
     };
 }
 
-/// Everything that a decision about a service may look at. See also [`LeaderMemory`].
+/// All inputs for planning one service. See also [`LeaderMemory`].
 pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
@@ -64,7 +64,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) members: Option<Rc<Members<'a>>>,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
-    /// The spec versions of the tasks that the decision is about: all, except during a canary.
+    /// The spec versions of the tasks that are being planned: all versions, except during a canary.
     pub(crate) versions: RangeInclusive<u64>,
 }
 
@@ -97,7 +97,7 @@ impl<'a> Inputs<'a> {
         Proofs { state: self.state, service: self.service, now: self.now }
     }
 
-    /// The tasks that the decision is about.
+    /// Returns the tasks that are being planned.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = self.state.tasks_by_service(self.service.id);
         all.filter(move |task| self.versions.contains(&task.spec_version))
@@ -184,7 +184,8 @@ impl<'a> DownNodes<'a> {
         let Some(node) = self.state.node(node_id) else {
             return NodePresence::Lost;
         };
-        // A service with a longer node timeout of its own wants to wait for the machine.
+        // Replace a task on a node that is shutting down immediately, unless its service has set a
+        // longer node timeout in order to wait for the node.
         if is_released(node, task) && self.grace.is_zero() {
             return NodePresence::Lost;
         }
@@ -194,8 +195,8 @@ impl<'a> DownNodes<'a> {
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
         let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
             _ if task.is_given_up => Duration::ZERO,
-            // The job's next run must not start while this task may be running either, unless a
-            // fence has ended the task.
+            // Wait longer for a job that runs at most once. Its next run must not start while this
+            // task may still be running, unless fencing has ended the task.
             (fencing, _)
                 if task.runs_at_most_once()
                     && (is_wanted(task) || fencing == OnPartition::Keep) =>

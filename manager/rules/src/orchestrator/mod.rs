@@ -49,7 +49,7 @@ use shoal_model::{Service, ServiceMode, Task, TaskState};
 use shoal_store::{State, holds_node};
 pub use version::is_current;
 
-/// Decides about one service.
+/// Plans the changes to the tasks of one service.
 pub fn plan_service(
     state: &State,
     service: &Service,
@@ -58,7 +58,7 @@ pub fn plan_service(
     ids: &dyn IdSource,
 ) -> Pass {
     if service.pending_delete {
-        // The reaper takes the tasks away.
+        // The service is being deleted, and the reaper removes its tasks.
         return Pass::default();
     }
     let inputs = Inputs::new(state, service, now, memory, ids);
@@ -105,7 +105,7 @@ fn plan_tasks(inputs: &Inputs<'_>) -> Pass {
     pass
 }
 
-/// Stops the evicted tasks of a service that can get no replacements.
+/// Stops the evicted tasks of a service for which no replacement tasks can be created.
 fn evict(inputs: &Inputs<'_>, mut pass: Pass) -> Pass {
     let placed = inputs.tasks().filter(|task| is_live(task) && holds_node(task));
     let evicted = placed.filter(|task| eviction(inputs.state, task, inputs.now).is_some());

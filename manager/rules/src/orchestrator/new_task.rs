@@ -154,7 +154,7 @@ impl<'a> TaskFactory<'a> {
         Some(task)
     }
 
-    /// A pending task whose placeholders are not filled in.
+    /// Creates a pending task whose placeholders are not expanded.
     pub(super) fn unfilled(
         &self,
         place: ReplicaKey,

@@ -112,8 +112,8 @@ impl<'a> Planner<'a, '_> {
     fn apply_restart_policy(&mut self) {
         let inputs = self.inputs;
         for task in self.slot.wanted().filter(|task| task.status.state.is_terminal()) {
-            // The task may have finished while its node was down. Its standby must not do the same
-            // work again.
+            // If the task has finished while its node was down, stop its standby too, so that the
+            // same work is not done twice.
             let is_standby = |other: &Live<'_>| {
                 other.task.desired == TaskState::Ready && inputs.generation(task) == u64::MAX
             };
@@ -129,7 +129,8 @@ impl<'a> Planner<'a, '_> {
                 }
                 RestartDecision::Replace(at) => {
                     self.not_before = self.not_before.max(at);
-                    // The slot may have had an earlier version that works.
+                    // Count a failed task of an older version as lost, so that the slot's earlier
+                    // version, which may work, is restored.
                     self.has_lost_task |= inputs.generation(task) != u64::MAX
                         && self.slot.starts_first(inputs.service);
                 }
@@ -314,7 +315,7 @@ impl<'a> Planner<'a, '_> {
             task.status.state >= TaskState::Assigned
                 && inputs.down_nodes.of(task) == NodePresence::Present
         };
-        // A standby that its node has rejected already counts too.
+        // A standby counts as placed even if its node has already rejected it.
         let has_placed =
             self.slot.wanted().any(|it| is_placed(it) && inputs.generation(it) == generation);
         let may_serve_on = is_serving(old)
@@ -339,14 +340,15 @@ impl<'a> Planner<'a, '_> {
         let proofs = self.inputs.proofs();
         proofs.watch(new, self.pass);
         if reason == Reason::Rebalance {
-            // Nothing is wrong with the old task, so there is no hurry.
+            // In a rebalance the old task is healthy, so keep it until the successor has served for
+            // its whole monitor window.
             return proofs.has_passed(new) && proofs.of(new) == Proof::Window;
         }
         if new.status.refusals.is_empty() {
             return proofs.has_passed(new);
         }
-        // The version that a running update deploys may fit on a node where the slot's own version
-        // does not.
+        // Keep the old task while an update is still trying its new version in this slot: that
+        // version may fit on a node where the slot's own version does not.
         let is_tried = |it: &Live<'_>| {
             it.generation == u64::MAX && it.reason.is_none() && it.task.status.refusals.is_empty()
         };

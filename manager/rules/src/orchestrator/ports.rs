@@ -1,5 +1,5 @@
-//! Tasks that wait for the ports of their routes: which ports these are, and for how long the tasks
-//! may wait.
+//! Tasks that are not ready until they open the ports of their routes: which ports these are, and
+//! how long the tasks may take.
 
 use super::inputs::is_live;
 use crate::Moment;
@@ -24,14 +24,15 @@ pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> 
             && task.status.state == TaskState::Running
             && !task.status.ready
             && task.route_ports != ports
-            // An outdated task keeps getting its requests at its own port.
+            // Leave an outdated task alone if its route has moved to another port: its requests
+            // still go to its old port.
             && (task.spec_version >= service.spec_version || moved_port(task, &ports).is_none())
     });
     let corrected = tasks.map(|task| Task { route_ports: ports.clone(), ..Task::clone(task) });
     corrected.map(|task| StoreAction::Update(Object::Task(Box::new(task)))).collect()
 }
 
-/// For how long a task may wait for its port. `None`: for ever.
+/// Returns how long a task may take to open its port. `None` means no limit.
 pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
     match spec.update_deadline_ms {
         Some(ms) => (ms > 0).then(|| Duration::from_millis(ms)),
@@ -56,8 +57,9 @@ pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -
     let why = task.status.err.trim_start_matches(TaskStatus::UNREADY_BECAUSE);
     (waited(state, task, now)? >= deadline).then(|| {
         format!(
-            "`{}` does not serve after {deadline:?}: {why}. Check the port of the route, or the \
-             published one; if the program needs longer to start, raise `--update-deadline` (`x-update-deadline` in a file)",
+            "`{}` is not serving after {deadline:?}: {why}. Check the route's port or the \
+             published port; if the program needs longer to start, raise `--update-deadline` \
+             (`x-update-deadline` in a file)",
             task.name()
         )
     })

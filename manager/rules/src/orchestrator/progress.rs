@@ -90,7 +90,8 @@ impl<'a> Progress<'a> {
             .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
             .map(|(place, tasks)| progress.step(place, tasks))
             .collect();
-        // Capacity that went to a waiting replica of the same service is not lost.
+        // If a waiting replica of the same service has received the capacity that a displaced slot
+        // freed, the service has lost nothing. Count that slot as absent.
         let gained = steps.iter().filter(|step| progress.has_gained_node(step)).count();
         let displaced = steps.iter_mut().filter(|step| step.stage == Stage::Displaced);
         displaced.take(gained).for_each(|step| step.stage = Stage::Absent);
@@ -215,7 +216,8 @@ impl<'a> Progress<'a> {
         let is_trial = |task: &Task| {
             task.spec_version >= self.service.spec_version
                 && task.status.state >= TaskState::Assigned
-                // A resumed update counts as a new one.
+                // Also match an unproven task from before the update's start time, because resuming
+                // an update resets that time.
                 && (self.is_own(task) || self.is_unproven(task))
         };
         keeps_versions(self.service)
@@ -223,7 +225,7 @@ impl<'a> Progress<'a> {
             && step.tasks.all().any(is_trial)
     }
 
-    /// Whether an update has made the task, and it has not served for its monitor window.
+    /// Whether the task was created by an update and has not yet served for its monitor window.
     fn is_unproven(&self, task: &Task) -> bool {
         task.monitor_ns.is_some() && self.proofs.of(task) < Proof::Window
     }
@@ -243,7 +245,8 @@ impl<'a> Progress<'a> {
             && step.tasks.live().all(can_move)
     }
 
-    /// Whether the outdated task replaces a lost or moved one, and is on its way to serving.
+    /// Whether the outdated task is the replacement for a lost or moved task, and is expected to
+    /// start serving.
     pub(super) fn is_restored(&self, step: &Step<'_>, old: &Task) -> bool {
         keeps_versions(self.service)
             && is_live(old)
@@ -276,7 +279,8 @@ impl<'a> Progress<'a> {
             .filter(|task| is_wanted(task))
             .partition(|task| is_current(self.state, self.service, task));
         let failures = all().filter(|task| has_failed(task) && self.is_own(task)).collect();
-        // A task that a drain is about to replace stands for its slot as long as it serves.
+        // Prefer a task that has passed its checks: it represents its slot as long as it serves,
+        // even if a drain is about to replace it.
         let new = new.into_iter().max_by_key(|task| self.proofs.has_passed(task));
         let mut step = Step { place, tasks, stage: Stage::Outdated, new, old, failures };
         step.stage = self.stage(&step);
@@ -326,8 +330,9 @@ impl<'a> Progress<'a> {
             && step.old.iter().all(|old| holds_node(old) && self.awaits_lost_node(old))
     }
 
-    /// The scheduler's refusals can be stale and don't say which task uses the missing capacity, so
-    /// this checks the store directly.
+    /// Returns the stage of a slot whose successor has no node. It checks the store directly,
+    /// because the scheduler's refusals can be stale and don't say which task uses the missing
+    /// capacity.
     fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
         let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
         let tie = tie_of(self.state, new);
@@ -412,7 +417,7 @@ pub enum Obstacle<'a> {
     Unproven(&'a Task),
 }
 
-/// What the service's update is waiting for, if anything.
+/// Returns the task that the service's update is waiting for, if any.
 pub fn obstacle<'a>(state: &'a State, service: &'a Service, now: Moment) -> Option<Obstacle<'a>> {
     let progress = Progress::of(state, service, now);
     let first = |stage| progress.at(&[stage]).find_map(|step| step.new);

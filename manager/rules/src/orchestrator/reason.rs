@@ -44,7 +44,7 @@ impl Reason {
         }
         let evicted = eviction(inputs.state, task, inputs.now);
         if is_lost(inputs, task) {
-            // An evicted task is of no use when its node returns.
+            // An evicted task would have to stop even if its node came back, so stop it now.
             let is_forced = evicted.is_some() && !task.runs_at_most_once();
             return Some(if is_forced { Self::Forced } else { Self::NodeLost });
         }
@@ -103,7 +103,7 @@ fn is_faulty(inputs: &Inputs<'_>, task: &Task) -> bool {
 }
 
 fn is_lost(inputs: &Inputs<'_>, task: &Task) -> bool {
-    // A task that was only prepared is not waited for.
+    // A task that was only prepared counts as lost as soon as its node is down.
     (task.desired == TaskState::Ready && inputs.is_on_down_node(task))
         || presence(inputs, task) == NodePresence::Lost
 }

@@ -71,7 +71,8 @@ fn highest_slots(
     let all = BTreeSet::from_iter(taken.keys().chain(blocked.map(|(slot, _)| slot)).copied());
     let surplus = all.iter().skip(usize::try_from(replicas).unwrap_or(usize::MAX));
     let surplus = BTreeSet::from_iter(surplus.copied());
-    // The service may be scaled down to fewer replicas than a detected group has.
+    // Also count the surplus slots, because the scale-down may leave fewer replicas than are needed
+    // to detect a replica group.
     let was_group = || {
         all.len() >= DETECTED_MEMBERS_MIN
             && service.spec.replica_group == Membership::Auto
@@ -113,11 +114,11 @@ fn shrink(inputs: &Inputs<'_>, taken: &BTreeMap<u64, &Slot<'_>>, surplus: u64, p
     }
 }
 
-/// Whether a slot can have a new task.
+/// Whether a new task can be created in a slot.
 #[derive(Debug, Clone, Copy)]
 enum Start<'a> {
     With(Vacancy<'a>),
-    /// No, because its last task is still stopping.
+    /// The slot's last task is still stopping, so no new task can be created yet.
     Blocked,
 }
 

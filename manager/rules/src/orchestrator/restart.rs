@@ -42,10 +42,11 @@ pub(crate) fn evaluate(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Res
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
         _ if task.runs_at_most_once() => false,
-        // The task is not at fault, because its node is gone.
+        // Always replace an orphaned task: its node is gone, and the task itself has not failed.
         (TaskState::Orphaned, _) => return RestartDecision::Replace(None),
         (_, RestartCondition::None) => false,
-        // The task got this restart policy before its service became a job.
+        // Never restart a completed job. It can have this restart policy if it was created before
+        // its service became a job.
         (TaskState::Complete, RestartCondition::Any) if task.of_job => false,
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,
         (_, RestartCondition::OnFailure | RestartCondition::Any) => true,

@@ -85,8 +85,8 @@ fn restored(
     if service.canary().is_none() {
         let before = spec_before_update(service, number);
         for used in &mut old.task.container.secrets {
-            // If a database still uses the old secret, the new secret belongs to a different
-            // database.
+            // Don't keep a different secret while a stateful service still uses the old one: the
+            // new secret then belongs to a different database.
             let is_successor =
                 |today: &SecretRef| today.id == used.id || !is_used_with_data(state, used);
             let kept = counterpart(&service.spec, used)
@@ -173,7 +173,8 @@ pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let ends: Vec<_> = jobs.flat_map(|job| states_of_run(state, job)).collect();
     let has_gone_back = |user: &Service| {
         let has_failed_with_it = |version: &SpecVersion| {
-            // A stateful service's failed update pauses, and a user rolls it back manually.
+            // `Paused` counts as failed, because a stateful service's failed update pauses until a
+            // user rolls it back.
             matches!(version.rollout, Rollout::Failed | Rollout::Paused)
                 && version.spec.task.revision_of(id) == Some(newest)
         };
@@ -192,7 +193,7 @@ fn states_of_run(state: &State, job: &Service) -> Vec<TaskState> {
     of_run.map(|task| task.status.state).collect()
 }
 
-/// The spec that the tasks were to have when the present update began, if that is newer than
+/// Returns the spec that the service had when the current update began, if that spec is newer than
 /// version `number`.
 fn spec_before_update(service: &Service, number: u64) -> Option<&ServiceSpec> {
     let newer = service.history.earlier.iter().filter(|version| version.number > number);
@@ -274,7 +275,8 @@ fn still_needed(
     if own.is_none() && !others.any(|other| covers(&other.spec.key, &route.key)) {
         return None;
     }
-    // The old version may not listen on the route's port.
+    // Prefer a port from the old version's routes, because that version may not listen on this
+    // route's port.
     let mut ports =
         own.into_iter().chain(&old.routes).map(|other| other.port).filter(|port| *port != 0);
     let port = ports.clone().find(|port| *port == route.port).or_else(|| ports.next());
@@ -375,7 +377,7 @@ mod tests {
         check("a.test/open:80", "a.test:80+staff a.test/open:80", "a.test/open:80");
     }
 
-    /// Each route is `KEY:PORT`, and perhaps `+SECRET`.
+    /// Each route is written as `KEY:PORT`, optionally followed by `+SECRET`.
     fn check(old: &str, today: &str, expected: &str) {
         let route = |text: &str| {
             let (address, secret) =

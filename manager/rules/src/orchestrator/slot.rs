@@ -70,7 +70,8 @@ pub(super) fn standing(task: &Task) -> impl Ord + use<> {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
 
-/// Whether an update has made the task, and its node has yet to report that it serves reliably.
+/// Whether the task was created by an update, and its node has not yet reported that it serves
+/// reliably.
 pub(super) fn is_unproven_trial(task: &Task) -> bool {
     task.monitor_ns.is_some() && task.proof_times.is_some() && task.status.proof == Proof::None
 }
@@ -148,7 +149,8 @@ impl<'a> Slot<'a> {
     /// Whether the task has ever taken over the slot, as opposed to being only an unproven
     /// successor.
     fn has_held(&self, inputs: &Inputs<'_>, task: &Task) -> bool {
-        // An older task that reports no proof may belong to a completed update.
+        // An outdated task without `proof_times` doesn't count as a trial, because its update may
+        // have completed.
         let is_trial = task.monitor_ns.is_some()
             && (task.proof_times.is_some() || task.spec_version >= inputs.service.spec_version);
         task.status.state != TaskState::Rejected
@@ -220,7 +222,8 @@ impl<'a> Slot<'a> {
         }
         let is_earlier = |old: &&Task| old.meta.created_at <= new.meta.created_at;
         let last = stopped().rfind(is_earlier)?;
-        // A rollback keeps tasks whose version number is lower than their successors'.
+        // Compare generations and not only version numbers, because a rollback keeps tasks whose
+        // version number is lower than their successors'.
         let version = |task| generation(proofs.state, proofs.service, task);
         let is_kept = |old: &Task| old.id == last.id && version(last) == version(new);
         let is_moved = |old: &Task| {

@@ -63,9 +63,10 @@ pub(super) fn plan<'a: 's, 's>(
     let mut in_flight = started.len();
     for it in prepared {
         if (!it.starts_first || !is_serving(it.old)) && budget::holds(inputs, it.old, pass) {
-            // Another member of the task's replica group is unavailable.
+            // Wait, because another member of the task's replica group is unavailable.
         } else if !is_serving(it.old) || (!it.starts_first && is_empty(it.slot)) {
-            // Stopping the old task causes no further downtime.
+            // The old task or its slot is not serving anyway, so stopping the task causes no
+            // further downtime.
             pass.actions.push(stop_unless_changed(it.old));
         } else if it.starts_first && in_flight < parallelism(inputs) {
             in_flight += 1;

@@ -93,7 +93,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
         Some(status) if status.state.is_paused() => {
             // Finish the replacements that have begun, but start no new ones.
             finish_overlaps(inputs, &progress, pass);
-            // The planner may need the successor for a task that has to leave its node.
+            // Stop the waiting successors, except in slots where a task has to leave its node: the
+            // planner may need the successor there.
             let has_to_leave = |task: &Task| Reason::of(inputs, task).is_some();
             let is_spare =
                 |step: &&Step<'_>| !step.old.is_empty() && !step.tasks.live().any(has_to_leave);
@@ -258,7 +259,8 @@ fn switch_over(
     pass: &mut Pass,
 ) -> usize {
     let last_good = progress.last_good();
-    // A slot that holds two tasks is about to free the capacity of one.
+    // A start-first slot that has two placed tasks is about to stop one of them, which frees
+    // capacity.
     let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
     let capacity_comes =
         progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
@@ -418,12 +420,14 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
 /// Ends the update once its tasks have served for their monitor windows.
 fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let now = inputs.now;
-    // A rollback keeps the tasks that the update has not reached. They have no monitor window.
+    // Tasks that a rollback has kept, because the update never reached them, have no monitor
+    // window. They need only the minimum healthy time.
     let is_awaited = |task: &Task| {
         let needed = if is_watched(task) { Proof::Window } else { Proof::MinHealthy };
         is_live(task) && progress.proofs.of(task) < needed
     };
-    // A new leader does not know yet whether a task without a monitor window is still running.
+    // After a leader change, wait until dead nodes would have been detected. Until then, it is
+    // unknown whether a task without a monitor window is still running.
     let unheard = progress.proofs.blind_time().saturating_sub(now.elapsed);
     let mut new = progress.at(&[Stage::Done]).filter_map(|step| step.new);
     if !unheard.is_zero() && new.any(|task| !is_watched(task)) {
@@ -442,7 +446,7 @@ fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, p
             pass.actions.push(paused(inputs.service, status, &why));
             return;
         }
-        // A rollback keeps its reason.
+        // A completed rollback keeps its status message, which says why it was started.
         _ if status.state.is_rollback() => (UpdateState::RollbackCompleted, status.message.clone()),
         Some(why) => (UpdateState::Completed, format!("update completed; {why}")),
         None => (UpdateState::Completed, "update completed".to_owned()),
@@ -522,7 +526,7 @@ pub(super) fn fail_by_requests(
 
 fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
     let service = inputs.service;
-    // A rollback already targets the last spec that is known to work.
+    // Never roll back a rollback: it already targets the last spec that is known to work.
     let rolls_back = status.canary.is_some()
         || (service.rollout().failure_action == FailureAction::Rollback
             && !status.state.is_rollback()

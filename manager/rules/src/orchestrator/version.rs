@@ -19,8 +19,8 @@ pub fn is_current(state: &State, service: &Service, task: &Task) -> bool {
                 || state.fails_over(task)))
 }
 
-/// A task's spec has its placeholders expanded. The node's placeholders are expanded once the task
-/// is assigned.
+/// Whether the task was created from the service's spec. The comparison expands the placeholders,
+/// including the node's once the task is assigned.
 fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     let wanted = &service.spec.task;
     let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);

@@ -6,7 +6,8 @@ use super::watch::Alarm;
 use shoal_model::control::{CanaryHealth, Phase, ServiceProgress};
 use shoal_model::route::traffic_poll::Score;
 
-/// `progress` contains the two versions, and `alarm` is their service's alarm.
+/// Rates the health of a canary. `progress` contains the stable and the canary version, and `alarm`
+/// is their service's alarm.
 ///
 /// Reporting a canary as failing takes much less evidence than aborting it, because the report only
 /// discourages the user from promoting it.

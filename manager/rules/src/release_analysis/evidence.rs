@@ -7,7 +7,7 @@ use shoal_model::route::traffic_poll::{Counts, Score, Tally, Versions};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How far a [`Window`] looks back.
+/// The time span that a [`Window`] covers.
 pub(super) const WINDOW: Duration = Duration::from_secs(30);
 /// The length of a time slice. A [`Window`] discards old counts one slice at a time.
 const SLICE: Duration = Duration::from_secs(2);
@@ -121,7 +121,7 @@ pub(super) fn without_each(parts: &[Counts]) -> impl Iterator<Item = Counts> {
 }
 
 impl<T: Default> Window<T> {
-    /// Changes the slice that `now` belongs to.
+    /// Applies `change` to the time slice that contains `now`.
     pub(super) fn add(&mut self, now: Duration, change: impl FnOnce(&mut T)) {
         self.0.retain(|(start, _)| now < *start + WINDOW);
         if self.0.back().is_none_or(|(start, _)| now >= *start + SLICE) {

@@ -31,13 +31,13 @@ pub struct PathAlarm {
     pub names: Quote,
     /// The user-visible number of the newest version that fails on one of the paths.
     pub version: u64,
-    /// Only earlier versions had served the path that `version` fails.
+    /// The path that fails in `version` has only ever worked in earlier versions.
     pub is_since_release: bool,
     /// All of the broken paths are refused with a status below 500.
     pub is_refused: bool,
 }
 
-/// The alarms that follow from the last report of each node.
+/// Returns the alarms for broken paths, computed from each node's latest report.
 pub fn path_alarms(state: &State, reports: &[FailingPaths]) -> BTreeMap<ServiceId, PathAlarm> {
     let mut services = BTreeMap::<ServiceId, Vec<(&RouteKey, FailingPath)>>::new();
     for (key, path) in broken_paths(reports) {

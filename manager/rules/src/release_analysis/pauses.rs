@@ -48,8 +48,8 @@ impl Pauses {
         nodes.is_empty() || self.answered_at.is_none_or(|at| now >= at + AWAY_AFTER)
     }
 
-    /// Returns the time since the last call, if `is_wanted` is true and the limit on pauses is not
-    /// reached.
+    /// Counts the time since the last call as paused, and returns it. Returns `None` if `is_wanted`
+    /// is false or the limit on pauses is reached.
     pub(super) fn take(&mut self, is_wanted: bool, now: Duration) -> Option<Duration> {
         let step = now.saturating_sub(self.assessed_at.replace(now).unwrap_or(now));
         let pause = (is_wanted && self.paused_for < PAUSED_MAX).then_some(step)?;

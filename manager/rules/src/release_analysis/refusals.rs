@@ -96,8 +96,8 @@ impl Refusals {
         }
     }
 
-    /// `nodes` are the nodes that should respond to polls. If there are at least two, two of them
-    /// must agree.
+    /// Evaluates the rejections seen so far. `nodes` are the nodes that should respond to polls. If
+    /// there are at least two, two of them must agree.
     pub(super) fn assess(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Finding {
         self.fronts.retain(|node_id, _| nodes.contains(node_id));
         self.total.keep(nodes);
@@ -174,7 +174,8 @@ impl Refusals {
         let refused =
             old.paths.iter().zip(&new.paths).filter(|(_, new)| new.served == 0 && new.failed > 0);
         let lost = refused.filter(|(old, _)| old.served > 0).count();
-        // The only page that is still served may be a newly added login page.
+        // One working page is not enough if many others were lost, because it may be a newly added
+        // login page.
         kept > 0 && (refusal == Refusal::Status(403) || lost < kept * LOST_PER_KEPT_MIN)
     }
 }
@@ -186,8 +187,8 @@ impl Front {
         let Reception::Refused(new) = self.new? else { return None };
         let is_new = match self.old? {
             Reception::Accepted => true,
-            // An API has no front page, so both versions reject the probe. It still counts if the
-            // old version got as far as looking for the page, and the new one does not.
+            // Both versions reject the probe, as an API without a front page does. Count the
+            // rejection as new only if the old status could be intended and the new status can't.
             Reception::Refused(old) => old.may_be_meant() && !new.may_be_meant(),
             Reception::Unknown => false,
         };

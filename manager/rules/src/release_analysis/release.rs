@@ -97,8 +97,9 @@ pub fn unconfirmed_failures(service: &Service) -> Option<String> {
     let score = status.score.filter(|score| goes_on && is_clearly_worse(score.users, false))?;
     let name = &service.spec.name;
     Some(format!(
-        "service `{name}`: {score}. It was not rolled back, because too few requests have failed, or \
-         only those of one client, one path or one ingress node. To go back, run `shoal svc rollback {name}`"
+        "service `{name}`: {score}. It was not rolled back, because too few requests have failed, \
+         or the failures were limited to one client, one path or one ingress node. To roll back, \
+         run `shoal svc rollback {name}`"
     ))
 }
 
@@ -132,7 +133,8 @@ impl AnalysisResult {
             Self::Pending if release.is_canary || !Lineup::of(state, service).has_both() => {
                 Self::NoObjection
             }
-            // With start-first, the old version can still be probed after the new one has started.
+            // With start-first, let the new version start without waiting for the probe, because
+            // the old version can still be probed afterwards.
             Self::Probing
                 if service.starts_first() && Lineup::of(state, service).tasks.new.is_empty() =>
             {

@@ -1,7 +1,7 @@
 //! Finds a new version that answers some requests and leaves the others hanging.
 //!
-//! That is the usual hang: a lock or a pool is stuck, and the front page, which probes ask for,
-//! needs neither.
+//! This is the most common kind of hang: a lock or a connection pool is stuck, but probes still
+//! succeed because the front page needs neither.
 
 use super::evidence::{Evidence, Window};
 use super::statistics::{
@@ -60,7 +60,7 @@ impl Stall {
         self.since = stalls.then_some(self.since.unwrap_or(now));
     }
 
-    /// For how long the new version has stalled. `None` if it does not.
+    /// Returns how long the new version has been stalling. `None` if it is not stalling.
     pub(super) fn lasted(&self, now: Duration) -> Option<Duration> {
         self.since.map(|since| now.saturating_sub(since))
     }
@@ -70,7 +70,8 @@ impl Stall {
         self.evidence.as_ref().is_some_and(|all| is_worse(all.score().users))
     }
 
-    /// Whether most requests have failed or hang, also without any one client, path or node.
+    /// Whether most requests have failed or hang, even if any single client, path or node is
+    /// excluded.
     pub(super) fn is_widespread(&self, has_second_node: bool) -> bool {
         let evidence = self.evidence.as_ref();
         evidence.is_some_and(|all| all.client_views(has_second_node).into_iter().all(is_worse))

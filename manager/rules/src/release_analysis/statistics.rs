@@ -13,7 +13,7 @@ const UNANSWERED_MIN: u64 = 2;
 /// this high because each release is tested many times.
 const CERTAIN: f64 = 20.0;
 
-/// The G statistic that chance reaches about once in 40 comparisons.
+/// The G statistic that is reached by chance about once in 40 comparisons.
 const LIKELY: f64 = 4.0;
 
 /// A failure rate that is never normal.
@@ -85,7 +85,8 @@ pub(super) fn unanswered_share(counts: Counts) -> f64 {
     (counts.total() - counts.ended()) as f64 / counts.total().max(1) as f64
 }
 
-/// Whether the new version may be worse. That is a reason to look closer, and not to promote it.
+/// Whether the new version may be worse than the old one. Such a version is examined further, and
+/// is not promoted.
 pub(super) fn seems_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     let Versions { old, new } = counts;
     let is_above = failed_share(new) > failed_share(old) + CANARY_SHARE_MIN / 2.0;

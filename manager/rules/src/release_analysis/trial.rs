@@ -33,8 +33,8 @@ const CLIENTS_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// The longest that an update of a site without clients waits for a result, in place of
 /// [`WAIT_MAX`].
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
-/// Probes alone fail an update only after this long. No client suffers meanwhile, and the program
-/// may be warming up.
+/// Failed probes alone fail an update only after this long. The site has no clients that could be
+/// affected meanwhile, and the program may be warming up.
 const UNVISITED_FAILING_MAX: Duration = Duration::from_secs(60);
 /// The number of client requests that a canary must serve before it is promoted.
 pub const REQUESTS_FOR_PROMOTION: u64 = 50;
@@ -82,9 +82,9 @@ pub struct Trial {
     pub expects_proxy: bool,
     lineup: Lineup,
     serial: u64,
-    /// Whether each node that has answered has had clients lately.
+    /// For each node that has responded, whether it has had clients recently.
     visited: BTreeMap<NodeId, bool>,
-    /// Since when both versions serve.
+    /// The time since which both versions have been serving.
     compared_since: Option<Duration>,
     suspected_since: Option<Duration>,
     /// Since when the new version has been sent requests, and has answered none.
@@ -110,7 +110,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// `serial` must differ from those of earlier trials, also of earlier leaders.
+    /// Starts the analysis of a release. `serial` must differ from those of all earlier trials,
+    /// including those of earlier leaders.
     pub fn new(release: Release, serial: u64) -> Self {
         Self {
             release,
@@ -136,7 +137,7 @@ impl Trial {
         }
     }
 
-    /// Notes which tasks serve, and returns whether that has changed.
+    /// Records which tasks are serving, and returns whether that set has changed.
     ///
     /// The new version gets a growing share of the requests as an update proceeds. In totals over
     /// the whole update, a late outage of both versions would therefore look like a failure of the
@@ -164,7 +165,7 @@ impl Trial {
         true
     }
 
-    /// What the proxies are to count, without the route for probes.
+    /// Returns the tasks whose requests the proxies must count. The route for probes is left unset.
     pub fn comparison(&self) -> Comparison {
         Comparison { serial: self.serial, tasks: self.lineup.tasks.clone(), probe: None }
     }
@@ -235,7 +236,8 @@ impl Trial {
     fn pause(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
         let is_silent = self.silent_for(now) >= SILENCE_NOTICED;
         let is_blocked = self.pauses.is_blocked(is_silent, nodes) && self.lineup.has_both();
-        // Without an old task that serves, the wait would protect nothing.
+        // Wait for a proxy only while an old task is serving. Otherwise there is nothing that the
+        // wait would protect.
         let awaits_proxy = self.expects_proxy
             && !self.lineup.tasks.old.is_empty()
             && self.pauses.lacks_proxy(nodes, now);
@@ -417,28 +419,28 @@ impl Trial {
             }
             return self.failure.map_or(AnalysisResult::Pending, AnalysisResult::Failed);
         }
-        // A node that has not responded to a poll yet may be the one that receives all client
-        // traffic.
+        // The site counts as having no clients only if every node has reported that. A node that
+        // has not responded yet may be the one that receives all client traffic.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
         let score = self.score();
-        // If both versions fail many requests, the cause may be one busy URL, which would hide the
-        // results of all other URLs.
+        // Ignore client requests if many of them fail. When both versions fail them, the cause may
+        // be one busy URL, which would hide the results of all other URLs.
         let is_well = failed_share(score.users.new) < LARGE_SHARE;
         let users = if is_well { score.users.new } else { Counts::default() };
         let is_tried = users.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
         let is_cleared = is_tried && self.suspected_since.is_none();
         let is_failing =
             self.total.client_views(nodes.len() > 1).into_iter().all(fails_most_unlike_old);
-        // Without clients, only the old version's responses show that a probe can get a response at
-        // all.
+        // On a site without clients, the new version counts as unresponsive only if the old one has
+        // served a probe, which shows that probes can succeed at all.
         let is_silent =
             self.silent_for(now) >= SILENCE_NOTICED && (!is_quiet || score.probes.old.served > 0);
         let stalls = self.stall.lasted(now).is_some();
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return AnalysisResult::Pending;
         }
-        // New tasks reset the counts. That must not let a version pass that has served nothing so
-        // far.
+        // Wait longer if only the old version has served probes. New tasks reset the counts, which
+        // must not let a version pass that has served nothing so far.
         let is_unserved = score.probes.old.served > 0 && score.probes.new.served == 0;
         let wait_max = if is_quiet && is_unserved {
             UNVISITED_FAILING_MAX
@@ -448,8 +450,8 @@ impl Trial {
             WAIT_MAX
         };
         if nodes.is_empty() || is_cleared || self.compared_for(now) >= wait_max {
-            // The totals also include requests that earlier tasks left unanswered while they were
-            // starting.
+            // Count unanswered requests as failed only if the version hangs now, because the totals
+            // also include requests that earlier tasks left unanswered while they were starting.
             let hangs = stalls && self.stall.is_most();
             let score = if hangs { self.score_with_unanswered() } else { score };
             if is_clearly_worse(score.users, false) {

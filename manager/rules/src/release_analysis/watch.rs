@@ -25,17 +25,17 @@ const PERSISTENCE: Duration = Duration::from_secs(10);
 /// Successful responses for this long outweigh the failures in the rest of the window.
 const RECOVERY: Duration = Duration::from_secs(6);
 
-/// How much fails.
+/// How large a share of the requests fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Degree {
     Many,
     Most,
 }
 
-/// What fails in a service.
+/// Reports that a route or the canary of a service is failing requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
-    /// The route that fails. `None`: the service's canary does.
+    /// The failing route. `None` if the service's canary is failing instead.
     pub route: Option<RouteKey>,
     pub degree: Degree,
 }
@@ -58,7 +58,7 @@ pub struct Watch {
     /// known.
     first: Option<(Duration, Counts)>,
     is_raised: bool,
-    /// Since when the requests disagree with `is_raised`.
+    /// The time since which the request counts have contradicted `is_raised`.
     differs_since: Option<Duration>,
     /// The highest degree of failure since the alarm began.
     degree: Option<Degree>,
@@ -120,10 +120,12 @@ impl Watch {
             && failed_share(all.probes) >= USUAL_SHARE
             && (latest.probes.served < PROBES_MIN || latest.probes.failed > 0)
             && !serves_other_paths(&all);
-        // Probes of a front page that works must not hide the failures that clients see.
+        // Use the clients' own failure rate if it is higher, so that successful probes of the front
+        // page don't hide the failures that clients see.
         let share = failed_share(latest.users().plus(latest.probes)).max(failed_share(all.users()));
         let degree = if share > 0.5 { Degree::Most } else { Degree::Many };
-        // Failures left over from an earlier outage must not make one failing path look like many.
+        // Check only the latest counts here, so that failures from an earlier outage don't make one
+        // failing path look like many.
         let is_one_path = latest.probes.failed == 0
             && latest.users().failed >= FAILURES_MIN
             && without_each(&latest.paths).any(|rest| rest.failed == 0);

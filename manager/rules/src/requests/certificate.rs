@@ -13,12 +13,12 @@ pub fn renewal(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAct
     let mut certificate = found.ok_or_else(|| Failure::not_found("certificate", name))?.clone();
     if let CertificateSource::Secret(secret) = &certificate.source {
         return Err(Failure::precondition(format!(
-            "the certificate of `{name}` comes from the secret `{secret}`: update that"
+            "the certificate of `{name}` comes from the secret `{secret}`: update that secret"
         )));
     }
     if let CertificateSource::Wildcard(wildcard) = &certificate.source {
         return Err(Failure::precondition(format!(
-            "`{name}` has the certificate of `{wildcard}`: renew that"
+            "`{name}` uses the certificate of `{wildcard}`: renew that certificate"
         )));
     }
     certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);

@@ -22,8 +22,8 @@ pub fn updated(
     request.spec.traefik.is_reviewed |= stored.spec.traefik.is_reviewed
         || (request.spec.traefik_labels && !stored.spec.traefik_labels);
     request.spec.set_restored_at(stored.spec.restored_at());
-    // An earlier attempt may have made the change. Generating another token or key does no harm to
-    // a caller that wants a new one.
+    // On a retry, skip the version check if the spec is already stored. Generating another token or
+    // key does no harm to a caller that wants a new one.
     let has_effect = repeated && *request.spec == stored.spec;
     let is_current =
         [Some(stored.meta.version), stored.version_before_key].contains(&Some(request.version));
@@ -124,7 +124,7 @@ fn keep_signers(stored: &Cluster, cluster: &mut Cluster) -> Result<(), Failure> 
     if lacks(cluster, target) && !(*target == stored.root_ca && lacks(stored, target)) {
         return Err(Failure::invalid(
             "`CAConfig.ExternalCAs`: the managers don't have the key of the root certificate, so \
-             an external CA must sign for it: give `--external-ca`, or the key",
+             an external CA must sign for it: specify `--external-ca`, or provide the key",
         ));
     }
     Ok(())
@@ -143,7 +143,8 @@ fn rotate_root(
     };
     let next = match &request.signing_ca {
         Some(own) if own.certificate_der == target.certificate_der => {
-            // The same root may move to an external CA, or back.
+            // The root certificate is unchanged, so no rotation is needed. Its key may be moving to
+            // an external CA, or back.
             if cluster.root_rotation.is_none() {
                 cluster.root_ca = own.clone();
             }
@@ -161,8 +162,8 @@ fn rotate_root(
     }
     cluster.root_rotation = Some(RootRotation::Announcing(next));
     for former in &mut cluster.former_managers {
-        // A former manager that is still a Raft member is about to receive the next key through the
-        // log.
+        // The rotation shuts out only former managers that have left Raft. One that is still a
+        // member is about to receive the next key through the log.
         former.is_being_shut_out =
             state.node(former.node_id).is_none_or(|node| node.manager.is_none());
     }

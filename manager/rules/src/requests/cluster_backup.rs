@@ -51,7 +51,8 @@ pub fn set_policy(
 pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Result<(), Failure> {
     if cluster.backup_policy.is_none() {
         return Err(Failure::precondition(
-            "the cluster's state has no repository: name one with `shoal swarm backup --to URL`",
+            "the cluster's state has no backup repository: set one with `shoal swarm backup --to \
+             URL`",
         ));
     }
     let backups = &mut cluster.backups;
@@ -70,7 +71,7 @@ pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Re
 pub fn want_check(cluster: &mut Cluster, id: OperationId) -> Result<(), Failure> {
     if cluster.backups.last_success.is_none() {
         return Err(Failure::precondition(
-            "the cluster's state has no backup to check: make one with `shoal swarm backup`",
+            "the cluster's state has no backup to check: create one with `shoal swarm backup`",
         ));
     }
     if !cluster.backups.checks.knows(id) {

@@ -76,11 +76,11 @@ pub fn login_removal(
     }
 }
 
-/// Refuses root, who has no credential.
+/// Returns the caller's credential. Fails for root, who has none.
 pub fn own_credential(credential: Option<CredentialId>) -> Result<CredentialId, Failure> {
     credential.ok_or_else(|| {
         Failure::precondition(
-            "you are root on the daemon's socket, and have no login: make one with `shoal user \
+            "you are root on the daemon's socket, and have no login: create one with `shoal user \
              invite` and `shoal user login`",
         )
     })

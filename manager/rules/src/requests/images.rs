@@ -1,4 +1,4 @@
-//! Which images of a request the registries have to confirm.
+//! Determines which images in a request must be verified with their registries.
 
 use crate::Failure;
 use crate::access::images::{Proof, proofs};
@@ -34,7 +34,8 @@ pub fn due_proofs<'a>(
         }
         if due.len() > PROOFS_MAX {
             return Err(Failure::invalid(format!(
-                "one request can name at most {PROOFS_MAX} new images of registries: deploy them in steps"
+                "one request can include at most {PROOFS_MAX} new registry images: deploy them in \
+                 steps"
             )));
         }
     }

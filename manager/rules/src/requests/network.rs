@@ -126,7 +126,8 @@ fn silent_node(state: &State, holder: EndpointId) -> Option<String> {
     (node.status.state != NodeState::Ready).then(|| node.display_name())
 }
 
-/// ``services `a`, `b` and 4 more``; empty for none.
+/// Formats a list such as ``services `a`, `b` and 4 more``. The result is empty if there are no
+/// names.
 fn names(kind: &'static str, names: impl Iterator<Item = Sentence>) -> Sentence {
     let mut names: Vec<_> = names.map(|name| sentence!("`{name}`", name)).collect();
     names.sort_by_cached_key(Sentence::to_string);

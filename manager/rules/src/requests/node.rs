@@ -15,7 +15,8 @@ use shoal_store::consensus::Member;
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// Gives a node a new spec. `is_current` says whether the caller has read the spec of a version.
+/// Updates a node's spec. `is_current` says whether a version that the caller has read still has
+/// the current spec.
 pub fn update(
     state: &State,
     request: &UpdateNode,
@@ -137,7 +138,7 @@ fn fence_of(state: &State, node: &Node, now: Timestamp) -> Duration {
     longest_fence_timeout(state, now.into()).max(held) + fencing::MARGIN
 }
 
-/// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
+/// Updates [`Cluster::former_managers`] when a node's role changes to `role`.
 fn note_role(
     ids: &dyn IdSource,
     state: &State,
@@ -187,7 +188,7 @@ pub fn orphan_tasks(
     live.map(|task| orphan(task, now, reason)).collect()
 }
 
-/// Returns the node for which the caller wants a plan of what its loss would cause.
+/// Returns the node whose loss the caller wants to simulate.
 pub fn node_to_lose(state: &State, id: NodeId) -> Result<&Node, Failure> {
     let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
     if node.is_down() {

@@ -77,7 +77,7 @@ fn opened(
     })
 }
 
-/// `None` if nothing changes.
+/// Returns the action that stores the access port's settings. `None` if they are unchanged.
 fn write(cluster: &Cluster, access_port: Option<AccessPort>) -> Option<StoreAction> {
     (cluster.access_port != access_port).then(|| {
         StoreAction::Update(Object::Cluster(Box::new(Cluster { access_port, ..cluster.clone() })))

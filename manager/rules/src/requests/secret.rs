@@ -21,7 +21,8 @@ pub fn update(
     let same_nature = (&spec.name, spec.templated) == (&stored.spec.name, stored.spec.templated);
     if !same_nature || (data.is_some() && !new_revision) {
         return Err(Failure::invalid(format!(
-            "{kind} `{}`: only updates to Labels are allowed; `shoal {kind} update` gives it new data",
+            "{kind} `{}`: only updates to Labels are allowed; use `shoal {kind} update` to change \
+             its data",
             stored.spec.name
         )));
     }

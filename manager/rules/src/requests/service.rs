@@ -18,8 +18,8 @@ use shoal_model::{Service, ServiceSpec, Timestamp, Version};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Updates a service, rolls it back or starts a canary. `is_current` says whether the caller has
-/// read the spec of a version.
+/// Updates a service, rolls it back or starts a canary. `is_current` says whether a version that
+/// the caller has read still has the current spec.
 pub fn change(
     state: &State,
     request: &UpdateService,
@@ -79,7 +79,8 @@ pub fn roll_back(
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let mut previous = previous_spec(stored, is_strict)?;
-    // Docker's clients expect that a second rollback undoes the first.
+    // Reject a second rollback only in strict mode, because Docker's clients expect it to undo the
+    // first.
     if is_strict {
         refuse_second_rollback(state, stored, &previous)?;
         let revived = revived(state, stored, &previous);
@@ -128,7 +129,7 @@ fn refuse_second_rollback(
     let (name, number) = (&stored.spec.name, left.shown_number());
     Err(Failure::precondition(format!(
         "service `{name}` is rolled back already, and a second rollback would return to version \
-         {number}: `shoal svc history {name}` lists all versions, and `--to` chooses one"
+         {number}: list all versions with `shoal svc history {name}`, and choose one with `--to`"
     )))
 }
 
@@ -148,7 +149,7 @@ pub fn is_writer(spec: &ServiceSpec) -> bool {
     spec.task.written_volumes().chain(spec.task.written_paths()).next().is_some()
 }
 
-/// What the user should know before the spec is written.
+/// Returns the warnings to show the user before the spec is written.
 pub fn warnings(state: &State, request: &ReviewService) -> Vec<String> {
     // An invalid spec is reported by the create or update request that follows.
     if validate::service(&request.spec, 0).is_err() {

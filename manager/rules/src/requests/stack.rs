@@ -79,7 +79,8 @@ pub fn abort(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreActio
     }
     if !stack.current.state.is_running() {
         return Err(Failure::precondition(format!(
-            "the deployment of stack `{name}` has ended: `shoal stack rollback {name}` returns to an earlier version"
+            "the deployment of stack `{name}` has ended: use `shoal stack rollback {name}` to \
+             return to an earlier version"
         )));
     }
     reversal::begin(&mut stack, None, now);
@@ -163,7 +164,7 @@ pub fn all_items<'a>(state: &'a State, request: &'a DeployStack) -> Result<Vec<&
 }
 
 fn expired() -> Failure {
-    Failure::precondition("pieces of the stack have expired: deploy again")
+    Failure::precondition("the uploaded parts of the stack have expired: deploy again")
 }
 
 /// Returns the response for a retried request whose first attempt has taken effect.
@@ -196,13 +197,14 @@ pub fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {
     stack.versions().find(|version| version.number == number).ok_or_else(|| {
         let name = &stack.name;
         let text = format!(
-            "stack `{name}` has no version {number}: `shoal stack history {name}` lists those it keeps"
+            "stack `{name}` has no version {number}: list its versions with `shoal stack history \
+             {name}`"
         );
         Failure::new(ErrorCode::NotFound, text)
     })
 }
 
-/// The earlier versions, without the record of an earlier deployment of the current one.
+/// Returns the stack's earlier versions, except for any earlier deployment of the current version.
 pub fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
     stack.earlier.iter().filter(move |version| version.number != stack.current.number)
 }
@@ -237,7 +239,7 @@ pub fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
             None => format!("stack `{name}` has no earlier version"),
             Some(_) if stack.current.restores.is_some() => format!(
                 "stack `{name}` is rolled back already, and has no older version that worked: \
-                 `shoal stack history {name}` lists all, and `--to` chooses one"
+                 list all versions with `shoal stack history {name}`, and choose one with `--to`"
             ),
             Some(_) => {
                 format!("all earlier versions of stack `{name}` have failed: name one with `--to`")
@@ -280,7 +282,8 @@ mod tests {
         }
     }
 
-    /// Each word is a version: `new`, or the number that it restores. With `!` it has failed.
+    /// Builds a stack from `history`. Each word is a version: `new`, or the number of the version
+    /// that it restores. A `!` marks a failed version.
     fn stack(history: &str) -> Stack {
         let versions = (1..).zip(history.split(' ')).map(|(number, word)| StackVersion {
             number,

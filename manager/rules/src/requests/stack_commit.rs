@@ -129,7 +129,8 @@ pub fn next_stack(
     })
 }
 
-/// Refuses a deployment if another one, or a removal, has come first.
+/// Rejects a deployment if the stack was redeployed or removed while the deployment was being
+/// prepared.
 fn check_unchanged(
     name: &str,
     before: Option<&Stack>,
@@ -140,7 +141,8 @@ fn check_unchanged(
             || "was removed".to_owned(),
             |stack| format!("got version {} from another deployment", stack.current.number),
         );
-        let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
+        let text =
+            format!("stack `{name}` {what} while this deployment was being prepared: deploy again");
         return Err(Failure::new(ErrorCode::Conflict, text));
     }
     if before.is_some_and(|stack| stack.is_removing) {
@@ -151,7 +153,8 @@ fn check_unchanged(
     Ok(())
 }
 
-/// A rollback takes its release information from the version that it restores.
+/// Returns the release information of the new version. A rollback copies it from the version that
+/// it restores.
 fn release(before: Option<&Stack>, request: &DeployStack) -> Release {
     let mut versions = before.into_iter().flat_map(Stack::versions);
     let restored = versions.find(|version| Some(version.number) == request.restores);
@@ -177,12 +180,14 @@ fn repeated(old: StackVersion, new: StackVersion) -> StackVersion {
     StackVersion { deployment_id, parts, bytes, state, release, ..old }
 }
 
-/// The item that keeps the log of the version's builds. A rollback has that item already.
+/// Returns the item that stores the version's build log. A rollback needs none, because the
+/// restored version already has it.
 pub fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Option<Item> {
     if request.plan || request.restores.is_some() || state.feature_level() < level::V0_2 {
         return None;
     }
-    // When the same content is deployed again, its builds were only cache hits.
+    // If the same content is deployed again, keep the first build log: the new one shows only cache
+    // hits.
     let first_log = state.stack_by_name(steps.name).and_then(|stack| {
         let mut parts = state.parts_of(stack.current.deployment_id);
         let log = parts.find_map(|part| part.item.build_log())?;
@@ -263,8 +268,8 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
         }
         if let Content::Service(service) = &mut item.content {
             service.spec.registry_auth = None;
-            // Versions from before feature level 11 lack this flag, and it follows from the file
-            // anyway.
+            // Ignore this flag in the comparison. Versions from before feature level 11 lack it,
+            // and it is derived from the file anyway.
             service.is_built = false;
         }
         item.content
@@ -355,13 +360,15 @@ pub fn trial(
     outcome.orphans = orphans.map(|service| service.spec.name.clone()).collect();
     check_writers(&at_start, copy.state(), &stack.deployment)?;
     outcome.together = colocation::check_stack(&at_start, copy.state(), steps.name)?;
-    // Beside a canary, a service with data waits for the promotion.
+    // Skip these warnings for a canary, because a stateful service is then not updated until the
+    // promotion.
     if stack.deployment.options.canary.is_none() {
         outcome.warnings.extend(race_warnings(&services, &at_start, copy.state()));
     }
     outcome.warnings.extend(passwords::warnings(&services, &at_start, copy.state()));
     outcome.binds = binds::needed(&at_start, &steps.items);
-    // A router may use a middleware of a service that is released after its own.
+    // Compute the Traefik warnings only after all steps, because a router may use a middleware of a
+    // service that is deployed later.
     outcome
         .warnings
         .extend(traefik_labels::warnings(at_start.translation(), copy.state().translation()));
@@ -398,8 +405,9 @@ fn check_renaming(
         let describe = |what: String| {
             let old_name = &old.spec.name;
             format!(
-                "service `{}` would write {what} beside `{old_name}`, which this version of the stack no \
-                 longer has: add `--prune`, which stops `{old_name}` first, or keep both in the file",
+                "service `{}` would write {what} at the same time as `{old_name}`, which is no \
+                 longer in this version of the stack: add `--prune` to stop `{old_name}` first, \
+                 or keep both in the file",
                 spec.name
             )
         };
@@ -512,7 +520,8 @@ fn try_network(
     ];
     for (key, _) in settings.into_iter().filter(|(_, is_same)| !is_same) {
         warn(format!(
-            "`{key}` of network `{name}` can't change, and stays: give the network another name, or remove the stack"
+            "`{key}` of network `{name}` can't change, so the current value is kept: give the \
+             network another name, or remove the stack"
         ));
     }
     Ok(())
@@ -545,8 +554,9 @@ fn try_secret(
                 .push(format!("{kind} `{name}` keeps its current data, because backups need it"));
         } else if copy.state().changes_backup_password(stored, &data.0) {
             outcome.warnings.push(format!(
-                "{kind} `{name}` gets another password, but the repositories of the backups keep theirs: unless you \
-                 have run `restic key add`, no backup can be made or restored until the old password is deployed again"
+                "{kind} `{name}` gets a new password, but the backup repositories keep the old \
+                 one: unless you have run `restic key add`, no backup can be made or restored \
+                 until the old password is deployed again"
             ));
         }
     }

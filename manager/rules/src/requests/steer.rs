@@ -90,13 +90,15 @@ fn promote(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
         }
         None if repeated => Ok(Vec::new()),
         None => Err(Failure::precondition(format!(
-            "service `{name}` has no canary: `shoal svc update --canary 10% … {name}` starts one"
+            "service `{name}` has no canary: start one with `shoal svc update --canary 10% … \
+             {name}`"
         ))),
     }
 }
 
 fn abort(state: &State, stored: &Service, repeated: bool, now: Timestamp) -> Decision {
-    // A rollback in progress may lead to another version. `restore` determines that.
+    // A retry is done only once the rollback has completed. One in progress may lead to another
+    // version, which `restore` checks.
     let status = stored.update_status.as_ref();
     if repeated && status.is_none_or(|status| status.state == UpdateState::RollbackCompleted) {
         return Ok(Vec::new());
@@ -122,7 +124,8 @@ pub fn roll_back_to(
     let name = &stored.spec.name;
     let version = stored.version_shown_as(number).ok_or_else(|| {
         let message = format!(
-            "service `{name}` has no version {number}: `shoal svc history {name}` lists those it keeps"
+            "service `{name}` has no version {number}: list its versions with `shoal svc history \
+             {name}`"
         );
         Failure::new(ErrorCode::NotFound, message)
     })?;

@@ -89,7 +89,8 @@ pub fn policy_change(
     if policy.copies.is_none() && !is_held && stored.whole_copies().next().is_some() {
         let name = &stored.name;
         return Err(Failure::precondition(format!(
-            "the copies of volume `{name}` may be all that is left of it: run `shoal volume failover {name}` first"
+            "the standby copies of volume `{name}` may be its only remaining data: run `shoal \
+             volume failover {name}` first"
         )));
     }
     let mut volume = stored.clone();
@@ -99,7 +100,8 @@ pub fn policy_change(
     if !is_by_deployer {
         terms::amend(stored, &mut volume);
     }
-    // A running operation's target node has staged the data with the old policy's layout and size.
+    // Reject a change of layout or size while an operation is running, because its target node has
+    // staged the data with the old policy's settings.
     let shape = |volume: &Volume| {
         (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())
     };
@@ -244,7 +246,7 @@ pub fn repository_check(
     Ok(vec![update(volume)])
 }
 
-/// What opens the repository.
+/// Returns the credentials for the backup repository.
 pub fn backup_credentials(
     state: &State,
     request: &GetBackupCredentials,

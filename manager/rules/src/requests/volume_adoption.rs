@@ -28,20 +28,23 @@ enum AdoptionError {
          retained volumes"
     )]
     WhichNode,
-    #[error("node `{node}` does not answer; `--node` names another that has the data")]
+    #[error(
+        "node `{node}` does not respond; use `--node` to specify another node that has the data"
+    )]
     Silent { node: String },
     #[error("`{name}` on node `{node}` is another volume of the cluster")]
     OtherVolume { name: String, node: String },
     #[error("node `{node}` has another volume of that name")]
     NameTaken { node: String },
     #[error(
-        "a task writes it together with volume `{name}`, of which node `{place}` has no data from \
-         the same instant, so a database on them may be corrupt afterwards; `--force` continues \
-         anyway"
+        "a task also writes to volume `{name}`, but node `{place}` has no data of that volume \
+         from the same instant. A database on these volumes may be corrupt afterwards; use \
+         `--force` to continue anyway"
     )]
     GroupIncomplete { name: String, place: String },
     #[error(
-        "a task mounts it together with volume `{name}`, which is not on node `{place}`; `--force` continues anyway"
+        "a task mounts it together with volume `{name}`, which is not on node `{place}`; use \
+         `--force` to continue anyway"
     )]
     MateElsewhere { name: String, place: String },
     #[error(transparent)]
@@ -147,8 +150,8 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
     Ok(node)
 }
 
-/// The volume stays closed until the data is in place, so no task starts with an empty one
-/// meanwhile.
+/// Returns the action that creates a volume for the adopted data. The volume stays closed until the
+/// data is in place, so that no task starts with an empty volume.
 fn creation(
     state: &State,
     request: &AdoptVolume,
@@ -222,7 +225,8 @@ pub fn declaration(state: &State, id: NodeId, now: Timestamp) -> Result<Vec<Stor
     let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
     if state.ready_node(id).is_some() {
         return Err(Failure::precondition(format!(
-            "node `{}` still answers, so it is not off: if you have just switched it off, try again in a few seconds",
+            "node `{}` still responds, so it is not off: if you have just switched it off, try \
+             again in a few seconds",
             node.display_name()
         )));
     }

@@ -34,16 +34,18 @@ pub(crate) enum ReplaceError {
     #[error("node `{node}` has no data for this volume")]
     NoData { node: String },
     #[error(
-        "node `{node}` answers, and has newer data than any copy: `shoal volume move {name}` loses nothing"
+        "node `{node}` responds, and has newer data than any standby copy: use `shoal volume move \
+         {name}` to avoid losing data"
     )]
     HolderIsNewer { node: String, name: String },
-    #[error("node `{node}` answers, so it is not off: leave out `--node-is-off`")]
+    #[error("node `{node}` responds, so it is not off: leave out `--node-is-off`")]
     HolderAnswers { node: String },
-    #[error("node `{node}` does not answer: {way_out}")]
+    #[error("node `{node}` does not respond: {way_out}")]
     HolderLost { node: String, way_out: String },
     #[error(
-        "node `{node}` does not answer, but a task may still be running there and writing to the volume: make \
-         sure that the machine is switched off, then repeat this command with `--node-is-off`"
+        "node `{node}` does not respond, but a task may still be running there and writing to the \
+         volume: make sure that the machine is switched off, then repeat this command with \
+         `--node-is-off`"
     )]
     HolderMayRun { node: String },
     #[error(transparent)]
@@ -51,9 +53,9 @@ pub(crate) enum ReplaceError {
     #[error(transparent)]
     Node(#[from] UnfitNode),
     #[error(
-        "it has to be on one node with volume `{name}`, which is a tmpfs, a device or a plugin's \
-         and can't be moved: if that one can be recreated, scale its services to 0 and run `shoal \
-         volume rm --cluster {name}`"
+        "it must be on the same node as volume `{name}`, which is a tmpfs, device or plugin \
+         volume and can't be moved: if `{name}` can be recreated, scale its services to 0 and run \
+         `shoal volume rm --cluster {name}`"
     )]
     MateIsFixed { name: String },
     #[error("it is on node `{name}` already")]
@@ -61,7 +63,8 @@ pub(crate) enum ReplaceError {
     #[error("node `{name}` has no complete standby copy")]
     NoCopyOnNode { name: String },
     #[error(
-        "{why}, so a database on these volumes may be corrupt afterwards; `--force` continues anyway"
+        "{why}, so a database on these volumes may be corrupt afterwards; use `--force` to \
+         continue anyway"
     )]
     NotWhole { why: Box<failover::NoFailover> },
     #[error("node `{id}` does not exist")]
@@ -72,7 +75,7 @@ pub(crate) enum ReplaceError {
          reset {name}{flag}`"
     )]
     NoWholeCopy { name: String, flag: &'static str },
-    #[error("no node can take it: {reasons}")]
+    #[error("no node is eligible: {reasons}")]
     NoNode { reasons: String },
 }
 
@@ -100,7 +103,7 @@ pub fn replacement(
         DataSource::Backup { .. } => "restore",
         DataSource::Empty => "reset",
         DataSource::Local(_) => {
-            return Err(Failure::invalid("an adoption has a request of its own"));
+            return Err(Failure::invalid("adopting data requires a separate request"));
         }
     };
     let refusal = |why: ReplaceError| {
@@ -162,7 +165,8 @@ pub(super) fn check_markers(
 ) -> Result<(), ReplaceError> {
     let Some(warning) = markers::warning(state, volume) else { return Ok(()) };
     let is_accepted = match request.source {
-        // A move loses nothing, but needs a primary node that the leader can trust.
+        // A move loses no data, so it is allowed unless the primary node's data is marked as
+        // conflicting.
         DataSource::Holder => volume.status.doubt.is_none(),
         DataSource::Copy if volume.newer_copy().is_some() => {
             request.force || markers::conflicts(state, volume).is_empty()
@@ -179,7 +183,11 @@ pub(super) fn check_markers(
         let name = node.display_name();
         return Err(ReplaceError::AwaitedNode { name });
     }
-    let or = if request.source == DataSource::Holder { "" } else { "; `--force` continues anyway" };
+    let or = if request.source == DataSource::Holder {
+        ""
+    } else {
+        "; use `--force` to continue anyway"
+    };
     Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
@@ -211,7 +219,8 @@ fn check_backup(
     state.volume_credentials(repository).map(drop).map_err(Failure::invalid)
 }
 
-/// Returns whether the primary node is off.
+/// Checks that the state of the primary node allows the operation, and returns whether that node is
+/// powered off.
 pub(super) fn check_holder(
     state: &State,
     volume: &Volume,
@@ -384,7 +393,8 @@ pub fn creation(
         volume.epoch == 1 && volume.status.awaits_data && volume.status.operation.is_none()
     };
     let (failed, others): (Vec<&Volume>, Vec<&Volume>) = named.partition(has_failed);
-    // Volumes with the same name from several nodes are restored side by side.
+    // A volume of the same name that was restored from another volume's backup is no conflict:
+    // same-named volumes from several nodes are restored side by side.
     let is_sibling =
         |volume: &Volume| restored_from(volume).is_some_and(|from| Some(from) != choice.volume_id);
     if let Some(other) =

@@ -21,7 +21,7 @@ use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
 use shoal_store::State;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-/// What a restore needs from the leader besides the store.
+/// The leader's in-memory information that a restore needs in addition to the store.
 #[derive(Clone, Copy)]
 pub struct Leader<'a> {
     pub now: Timestamp,
@@ -30,7 +30,7 @@ pub struct Leader<'a> {
     pub is_missing: &'a dyn Fn(&Volume) -> bool,
 }
 
-/// What a request has done about one volume and its group.
+/// The result of a restore request for one volume and its group.
 #[derive(Default)]
 pub struct Outcome {
     pub decisions: Vec<Decision>,
@@ -68,7 +68,7 @@ pub fn wanted(planner: Planner<'_>) -> Result<Result<Vec<NamedVolume>, Vec<ListK
     };
     if members.is_empty() {
         let location = &request.repository.location;
-        return Err(Failure::precondition(format!("`{location}` has no such backups of volumes")));
+        return Err(Failure::precondition(format!("`{location}` has no matching volume backups")));
     }
     let mut needed = Vec::new();
     for member in members.iter().filter(|member| request.goal != Goal::All || member.is_lost(state))

@@ -38,7 +38,8 @@ pub(crate) fn status(
     }
     if state.routes_of(stored.id).all(|route| route.spec.options.redirect.is_some()) {
         return Err(refuse(&format!(
-            "only routes can divide requests: first add one with `shoal svc update --route-add HOST:PORT {name}`"
+            "requests can only be split on a route: first add one with `shoal svc update \
+             --route-add HOST:PORT {name}`"
         )));
     }
     if stored.spec.routes != spec.routes {
@@ -79,11 +80,12 @@ fn obstacle(stable: &ServiceSpec, new: &ServiceSpec) -> Option<&'static str> {
             stable.endpoint.ports != new.endpoint.ports
                 || stable.task.networks != new.task.networks
                 || stable.task.local_networks != new.task.local_networks,
-            "both versions must have the same ports and networks: change those in an update of their own",
+            "both versions must have the same ports and networks: change those in a separate \
+             update",
         ),
         (
             stable.task == new.task,
-            "its tasks would not differ from the stable ones: give a change such as `--image`",
+            "its tasks would not differ from the stable ones: specify a change such as `--image`",
         ),
     ];
     rules.into_iter().find_map(|(applies, why)| applies.then_some(why))

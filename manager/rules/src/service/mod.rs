@@ -76,7 +76,8 @@ pub fn update(
     let ends = canary::ended_by(state, stored, &spec, rollback, replaces)?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let mut service = Service { defaults, ..with_spec(stored, spec, replaces, now) };
-    // Undoing a change that has replaced no task does not turn an update into a rollback.
+    // If the rollback only undoes a change that replaced no task, an unfinished update continues as
+    // an update.
     if rollback && (replaces || stored.unfinished_update().is_none()) {
         mark_rollback(&mut service);
     } else if !rollback && is_forced && service.spec.schedule.is_some() {
@@ -132,7 +133,8 @@ pub(crate) fn take_back(
         left.rollout = rollout;
     }
     service.previous_spec = None;
-    // A job has no updates: its next run gets the spec.
+    // A job has no rolling updates, so it needs no update status. Its next run uses the restored
+    // spec.
     if service.spec.job.is_none() {
         service.update_status = Some(UpdateStatus::rolling_back(now, message));
     }
@@ -146,7 +148,7 @@ pub(crate) fn take_back(
 /// service in its stack that does not exist yet. Anyone who created a service with that name
 /// outside the stack could then respond to the route's clients.
 fn refuse_awaited_name(state: &State, stack: Option<&str>, name: &str) -> Result<(), Failure> {
-    // Below feature level `V0_2` there are neither deployers nor exceptions.
+    // Skip the check below feature level `V0_2`, which has neither deployers nor exceptions.
     let ends = name.match_indices('_').filter(|_| state.feature_level() >= level::V0_2);
     let splits = ends.map(|(end, _)| (&name[..end], &name[end + 1..]));
     for (other, short_name) in splits.filter(|(other, _)| Some(*other) != stack) {
@@ -161,8 +163,9 @@ fn refuse_awaited_name(state: &State, stack: Option<&str>, name: &str) -> Result
             .find(|entry| !state.allowed_to(other).any(|allowed| allowed == entry));
         if let Some(entry) = entry {
             return Err(Failure::precondition(format!(
-                "`Name`: a route of stack `{other}` would send its clients' requests to `{name}`: choose another name; if that is \
-                 meant, an admin can run `shoal stack allow {other} {entry}`"
+                "`Name`: a route of stack `{other}` would send its clients' requests to `{name}`: \
+                 choose another name; if this is intended, an admin can run `shoal stack allow \
+                 {other} {entry}`"
             )));
         }
     }
@@ -192,7 +195,8 @@ pub(crate) fn request_run(
     let name = &service.spec.name;
     let Some(schedule) = &service.spec.schedule else {
         return Err(Failure::precondition(format!(
-            "service `{name}` has no schedule: `shoal svc update --force {name}` runs it again"
+            "service `{name}` has no schedule: use `shoal svc update --force {name}` to run it \
+             again"
         )));
     };
     if service.runs.is_busy(schedule.overlap) {
@@ -287,7 +291,7 @@ pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -
             new.zone.clone_from(&old.zone);
         }
         for used in &mut spec.task.container.secrets {
-            // A request identifies a variable's secret only by name.
+            // Look up the id of a variable's secret, because a request identifies it only by name.
             if used.is_variable
                 && let Some(secret) = state.secret_by_name(used.kind, &used.name)
             {
@@ -392,7 +396,8 @@ fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Fai
         Some(holder) if holder.id != id => Err(Failure::new(
             ErrorCode::AlreadyExists,
             format!(
-                "`Name`: service {name} already exists, as `{}`: choose another, or update or remove that service",
+                "`Name`: service {name} already exists, as `{}`: choose another name, or update \
+                 or remove that service",
                 holder.id
             ),
         )),
@@ -458,7 +463,8 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
 /// that they publish, or what their node does without managers. A job also runs again when it is
 /// scaled.
 fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    // A task gets its addresses only when it is placed.
+    // A task gets its addresses only when it is placed, so it must be replaced if it now needs an
+    // ingress address.
     let gains_address =
         old.task.networks.is_empty() && !old.needs_ingress_network() && new.needs_ingress_network();
     old.task != new.task
@@ -483,7 +489,7 @@ fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp
     let [old_times, new_times] = [&stored.spec, &spec]
         .map(|it| it.schedule.as_ref().map(|schedule| (&schedule.times, &schedule.zone.name)));
     if old_times != new_times {
-        // A new schedule's past times don't count as missed runs.
+        // Start a new schedule from now, so that its past times don't count as missed runs.
         service.runs.handled_until = service.runs.handled_until.max(now);
     }
     if stored.spec != spec {
@@ -503,7 +509,7 @@ fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp
     }
     if replaces_tasks {
         service.spec_version = service.spec_version.saturating_add(1);
-        // A failed move says nothing about the new tasks.
+        // Forget a failed rebalancing move, because it says nothing about the new tasks.
         service.rebalance.failure = None;
     }
     service

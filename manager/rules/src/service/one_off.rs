@@ -45,7 +45,10 @@ pub fn creation(
         return Ok(Vec::new());
     }
     if state.one_offs().count() >= ONE_OFFS_MAX {
-        let message = format!("the cluster has {ONE_OFFS_MAX} tasks of `svc run`: stop some");
+        let message = format!(
+            "the cluster already has the maximum of {ONE_OFFS_MAX} `svc run` tasks: stop some of \
+             them"
+        );
         return Err(Failure::new(ErrorCode::ResourceExhausted, message));
     }
     if request.spec.args.is_empty() {
@@ -54,7 +57,8 @@ pub fn creation(
     let service = as_run(state, live_service(state, request.service_id)?, &request.spec);
     validate::container(&service.spec)?;
     let slot = slot(state, &service, request)?;
-    let too_large = || Failure::invalid("the placeholders make the task's spec too large");
+    let too_large =
+        || Failure::invalid("the task's spec is too large after its placeholders are expanded");
     let moment = Moment::from(now);
     let replica = task_for_slot(state, &service, slot, moment, ids).ok_or_else(too_large)?;
     let mut task = Task {
@@ -82,17 +86,19 @@ pub fn creation(
     Ok(vec![StoreAction::Create(Object::Task(Box::new(task)))])
 }
 
-/// The service as it would be if its tasks ran the command.
+/// Returns a copy of the service whose spec runs the one-off command.
 fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
     let mut service = stored.clone();
-    // A script that specifies only the service must not run in an untested canary version.
+    // During a canary, use the stable spec: a script that names only the service must not run in an
+    // untested version.
     if let Some((canary, stable)) = stored.canary().zip(stored.stable_spec()) {
         service.spec = stable;
         service.spec_version = canary.stable_version;
     }
     let own = service.spec.task.clone();
     let container = &mut service.spec.task.container;
-    // A job chooses its secrets' revisions again for each run.
+    // For a job, use the secret revisions that its next run would get, because each run chooses
+    // them again.
     for used in container.secrets.iter_mut().filter(|_| stored.spec.job.is_some()) {
         used.revision = rollback::revision_for_run(state, used);
     }
@@ -111,7 +117,8 @@ fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
 fn set_command(container: &mut ContainerSpec, wanted: &OneOffSpec) {
     container.args.clone_from(&wanted.args);
     match &wanted.entrypoint {
-        // In a spec, an empty list stands for the image's entrypoint.
+        // Clear the entrypoint with an empty string, because in a spec an empty list selects the
+        // image's entrypoint.
         Some(words) if words.is_empty() => container.command = vec![String::new()],
         Some(words) => container.command.clone_from(words),
         None => {}
@@ -193,7 +200,8 @@ fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     let takes_tasks = |task: &Task| {
         task.node_id.and_then(|id| state.node(id)).is_some_and(|node| node.takes_tasks())
     };
-    // Another node would have other data under the same path, so a writer is not sent there.
+    // Keep a writer on the slot's node even if that node accepts no tasks, because another node
+    // would have different data under the same path.
     let last = placed.filter(|task| takes_tasks(task) || (slot != 0 && spec.writes_data()));
     last.max_by_key(|task| (holds_node(task), task.meta.created_at, task.id))?.node_id
 }
@@ -236,7 +244,8 @@ fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let is_unwanted = task.desired > TaskState::Running
         || status.state == TaskState::Orphaned
         || state.service(task.service_id).is_none_or(|service| service.pending_delete);
-    // A node replaces a container that it has fenced. No client would start the replacement.
+    // A restart means that the command has already run: a node replaces a container that it has
+    // fenced, but no client would start the replacement.
     let has_run = status.restarts > 0 || (status.state.is_terminal() && !status.exits.is_empty());
     if is_unwanted || has_run {
         return Some(Duration::ZERO);

@@ -21,14 +21,15 @@ use std::time::Duration;
 /// run exits immediately, so a short time is enough.
 pub(crate) const STABLE_FOR: Duration = Duration::from_secs(1);
 
-/// How far the service is from its spec.
+/// Returns the service's progress towards its spec.
 pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     if service.spec.schedule.is_some() {
         return ServiceProgress { phase: Phase::Converged, ..ServiceProgress::default() };
     }
     let is_job = service.spec.job.is_some();
     let tasks = state.tasks_by_service(service.id).map(|task| &**task);
-    // A caller that waits for the service to converge doesn't need to wait for a move.
+    // Ignore the new task of a rebalancing move, because convergence doesn't need to wait for a
+    // move.
     let on_trial = state.move_on_trial(service).map(|it| it.new);
     let wanted: Vec<&Task> = tasks
         .filter(|task| task.desired == TaskState::Running || task.is_spent(service.spec_version))
@@ -118,7 +119,8 @@ pub fn versions(
         percent: canary.percent,
         ..VersionProgress::default()
     };
-    // A task that ended before the trial may be that of an earlier canary.
+    // Ignore tasks that ended before this canary began, because they may belong to an earlier
+    // canary.
     let began = service.update_status.as_ref().map(|status| status.started_at);
     let counts =
         |task: &Task| task.desired <= TaskState::Running || Some(task.meta.updated_at) > began;
@@ -166,7 +168,7 @@ fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<St
             .map(|exit| format!("exit code {}", exit.exit_code)),
     })?;
     let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| state.stack_by_name(name));
-    // The canary of a whole stack is aborted automatically.
+    // Suggest no command for the canary of a whole stack, because it is aborted automatically.
     if stack.is_some_and(|stack| stack.undecided_canary().is_some()) {
         return Some(format!("the canary has failed ({why})"));
     }
@@ -185,10 +187,11 @@ fn shown_state(task: &Task) -> TaskState {
 
 /// The phase of a service whose `wanted` tasks are all ready or have ended.
 fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestamp) -> Phase {
-    // A task on a node that is down keeps its last state. The standby beside it shows that it is
-    // not known to run.
+    // Check for standbys, because a task on a down node keeps its last reported state. Its standby
+    // is the sign that it may not be running.
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
-    // The next run of a global job has no task on a node until the last run has stopped there.
+    // Wait for the previous run's tasks, because a global job's next run gets no task on a node
+    // until they have stopped there.
     let is_of_last_run = |task: &Task| task.of_job && task.spec_version < service.spec_version;
     // A user who scales to zero may copy the data next, so the last task must have stopped.
     let is_awaited = |task: &Task| {
@@ -249,7 +252,8 @@ fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {
         Some((exit.at, task, Some(exit.container_id?), &exit.reason))
     });
     let (at, task, container_id, error) = failures.max_by_key(|failure| failure.0)?;
-    // An unfinished update may have written the service again since the user's change.
+    // During an unfinished update, use its start as the time of the user's change, because the
+    // update itself may have written the service since.
     let update = service.update_status.as_ref();
     let unfinished = update.filter(|update| update.state.is_moving() || update.state.is_paused());
     let written_at = unfinished.map_or(service.meta.updated_at, |update| update.started_at);

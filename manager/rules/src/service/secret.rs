@@ -47,8 +47,8 @@ pub fn check_unused(state: &State, secret: &Secret) -> Result<(), Failure> {
     }
     if let Some(address) = state.floating_secret_user(secret) {
         return Err(Failure::precondition(format!(
-            "secret '{}' is needed to move the floating IP `{address}`: give it another secret \
-                 with `shoal ingress floating add` first",
+            "secret '{}' is needed to move the floating IP `{address}`: first set another secret \
+             for that IP with `shoal ingress floating add`",
             secret.spec.name
         )));
     }
@@ -64,7 +64,8 @@ pub fn check_unused(state: &State, secret: &Secret) -> Result<(), Failure> {
     }
     if state.is_traefik_file(secret) {
         return Err(Failure::precondition(format!(
-            "config '{}' is a file for Traefik's labels: change `shoal swarm update --traefik-config` first",
+            "config '{}' is in use as a Traefik configuration file: change `shoal swarm update \
+             --traefik-config` first",
             secret.spec.name
         )));
     }
@@ -98,7 +99,7 @@ pub fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction
         Some(holder) if holder.id == id => Ok(Vec::new()),
         Some(_) => Err(Failure::new(
             ErrorCode::AlreadyExists,
-            format!("{kind} {name} already exists: `shoal {kind} update` gives it new data"),
+            format!("{kind} {name} already exists: use `shoal {kind} update` to change its data"),
         )),
     }
 }
@@ -169,7 +170,8 @@ fn rolled(
     is_spared: &dyn Fn(&Service) -> bool,
     now: Timestamp,
 ) -> Vec<Service> {
-    // A running process can't be given a new environment variable.
+    // A secret that is used as an environment variable always needs new tasks, because a running
+    // process's environment can't be changed.
     let needs_new_tasks = |user: &Service| {
         secret.spec.on_change == OnChange::Restart || user.spec.task.has_variable_of(secret.id)
     };

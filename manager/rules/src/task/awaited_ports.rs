@@ -16,7 +16,8 @@ const MOVE_LIMIT_MS: u64 = 300_000;
 /// The longest wait in a rollback, and in a move during which the old task does not serve.
 const SHORT_LIMIT_MS: u64 = 60_000;
 
-/// What the `new` task of the service waits for. `None` for a first deployment and after a failure.
+/// Returns the ports that the `new` task must open before it is ready. `None` for a first
+/// deployment and after a failure.
 pub(crate) fn awaited_ports(state: &State, service: &Service, new: &Task) -> Option<AwaitedPorts> {
     if state.feature_level() < level::V0_4 || new.of_job || new.tcp_targets().is_empty() {
         return None;
@@ -28,7 +29,8 @@ pub(crate) fn awaited_ports(state: &State, service: &Service, new: &Task) -> Opt
     };
     let is_older = |old: &Task| old.spec_version < new.spec_version;
     let in_slot = state.tasks_beside(new).filter(listens).max_by_key(|old| in_rotation(state, old));
-    // An update may fill a slot that is empty, or whose old task has already ended.
+    // If no old task is listening in this slot, as when an update fills an empty one, use a serving
+    // old task from another slot.
     let old = in_slot.or_else(|| {
         new.monitor_ns?;
         let all = state.tasks_by_service(service.id).map(|task| &**task);
@@ -101,8 +103,9 @@ mod tests {
         check(&[(9229, 9230), (90, 90)], &[]);
     }
 
-    /// Whether all ports are needed and the limit in seconds, for a task of an update beside an old
-    /// one that serves, after `change` of the service, the old task's status and the new task.
+    /// Sets up an update's new task beside a serving old task, and applies `change` to the service,
+    /// the old task's status and the new task. Returns whether all ports are required, and the time
+    /// limit in seconds.
     fn wait(change: fn(&mut Service, &mut TaskStatus, &mut Task)) -> Option<(bool, Option<u64>)> {
         let (mut service, node_id) = (service(), NodeId::from_bits(1));
         let mut old = task(1, &[(80, 8080)], &[]);

@@ -26,11 +26,11 @@ const MARGIN_BYTES_MAX: i64 = 256 * MIB;
 /// tasks twice.
 const PLENTY_BYTES: i64 = 4_096 * MIB;
 
-/// What the leader does about a task for which there is no capacity.
+/// The action that the leader takes when there is not enough memory for a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compromise {
     StopsFirst,
-    /// The spec asks for start-first.
+    /// The new task starts first anyway, because the spec requires start-first.
     StartsFirst,
     Starts,
 }
@@ -58,7 +58,7 @@ pub fn has_plenty(reading: &MemoryReading) -> bool {
     reading.available_bytes >= PLENTY_BYTES.max(reading.total_bytes / 2)
 }
 
-/// What one task of the service is expected to use. Zero if nothing is known.
+/// Returns the expected memory usage of one task of the service. Zero if it is unknown.
 pub fn need(state: &State, service_id: ServiceId) -> i64 {
     let Some(service) = state.service(service_id) else { return 0 };
     let own = state.readings().needs.get(&service_id).copied();
@@ -77,7 +77,8 @@ fn need_of_namesakes(state: &State, service: &Service) -> Option<i64> {
     namesakes.filter_map(|other| state.readings().needs.get(&other.id).copied()).min()
 }
 
-/// What the build of an image of this repository is expected to use, if any node has measured it.
+/// Returns the expected memory usage of building an image of this repository, if any node has
+/// measured it.
 pub(crate) fn need_of_build(state: &State, repository: &str) -> Option<i64> {
     state.readings().nodes.values().filter_map(|it| it.builds.get(repository).copied()).max()
 }
@@ -227,14 +228,14 @@ pub fn note(
 ) -> StoreAction {
     let outcome = match compromise {
         Compromise::StopsFirst => {
-            ", so the old task stops first: add memory or a node for releases without that pause"
+            ", so the old task stops first: add memory or a node to update without downtime"
         }
         Compromise::StartsFirst => {
-            ". It starts beside the old one, as the service asks, and a task may be killed: add \
+            ". The new task starts beside the old one as configured, so a task may be killed: add \
              memory or a node, or set the order `stop-first`"
         }
         Compromise::Starts => {
-            ". It starts there anyway, and a task may be killed: add memory or a node"
+            ". The task starts on that node anyway, so a task may be killed: add memory or a node"
         }
     };
     let text = shortage(state, service, node_id) + outcome;

@@ -16,7 +16,7 @@ const LOOP_SPAN_MAX: Duration = Duration::from_secs(3_600);
 /// least this long.
 const LOOP_QUIET_MIN: Duration = Duration::from_secs(60);
 
-/// Older crashes are left out.
+/// Crashes older than this are ignored.
 const CRASH_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The crashes of one service. Crashes in the same slot and version are counted together, whether
@@ -26,7 +26,7 @@ pub struct Crashes<'a> {
     now: Timestamp,
 }
 
-/// Slot, node of a global task, version of the spec.
+/// The slot, the node (for a global task), and the spec version.
 type Key = (u64, Option<NodeId>, u64);
 
 #[derive(Default)]
@@ -41,13 +41,13 @@ struct Crash<'a> {
     /// When the crash happened, by the clock of the task's node.
     at: Timestamp,
     cause: ExitCause,
-    /// Which memory was full. It counts only for [`ExitCause::OutOfMemory`].
+    /// The memory limit that was reached. It is meaningful only for [`ExitCause::OutOfMemory`].
     shortage: Shortage,
     exit_code: i32,
     reason: &'a str,
 }
 
-/// The crashes of one task, in words for the user.
+/// A description of one task's crashes, for the user.
 pub struct Account {
     pub reason: String,
     pub fix: String,
@@ -90,7 +90,7 @@ impl<'a> Crashes<'a> {
             && self.now.since(last.at) < (span * 2).max(LOOP_QUIET_MIN)
     }
 
-    /// How the task, or one that it replaces, has last crashed.
+    /// Returns the cause of the last crash of the task, or of a task that it replaces.
     pub fn last_cause(&self, task: &Task) -> Option<String> {
         let last = self.by_place.get(&key(task))?.crashes.last()?;
         Some(match last.cause {
@@ -119,7 +119,8 @@ impl<'a> Crashes<'a> {
         (is_last && self.now.since(kill.at) < CRASH_AGE_MAX).then_some(kill)
     }
 
-    /// `None`: it has not crashed lately, nor has a task that it replaces.
+    /// Describes the task's crashes. `None` if neither the task nor a predecessor has crashed
+    /// recently.
     pub fn account(&self, task: &Task) -> Option<Account> {
         let series = self.by_place.get(&key(task))?;
         let last = series.crashes.last()?;
@@ -149,7 +150,7 @@ fn crashes_of(task: &Task) -> impl Iterator<Item = Crash<'_>> {
         exit_code: exit.exit_code,
         reason: &exit.reason,
     });
-    // A program that can't be started at all fails its task without an exit.
+    // Count a failed task without any exit as a crash too: its program could not be started at all.
     let never_ran = (status.state == TaskState::Failed && status.exits.is_empty()).then(|| Crash {
         at: status.at,
         cause: ExitCause::Faulty,

@@ -48,7 +48,7 @@ pub(crate) fn after_change(
     of_deployment(state, spec)
 }
 
-/// The ports at which a task of the service must take connections to be ready, sorted.
+/// Returns the sorted ports on which a task of the service must accept connections to be ready.
 pub fn route_ports(state: &State, service: &Service) -> Vec<u16> {
     if !service.awaits_route_ports() {
         return Vec::new();

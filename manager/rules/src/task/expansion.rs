@@ -1,5 +1,5 @@
-//! What the spec of a service expands to: the containers and files of its tasks, and their size
-//! taken together.
+//! Expands a service's spec into the containers and files of its tasks, and computes their total
+//! size.
 
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::service::template::{self, FileField, Placeholder, TooLarge};
@@ -56,7 +56,8 @@ pub fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
     }
 }
 
-/// The bytes of the specs that the tasks of a service can't share.
+/// Returns the total size of the per-task copies of the service's spec. It is zero without
+/// placeholders, because the tasks then share one copy.
 ///
 /// # Errors
 /// One task, or all of them together, would be too large.
@@ -76,14 +77,15 @@ pub fn own_bytes(state: &State, spec: &ServiceSpec) -> Result<u64, SizeError> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FillError {
     #[error(
-        "the template fails: check the fields and targets that it names, or \
-         try it as a config, for which the line is shown"
+        "failed to render the template: check the fields and targets that it uses, or try it as a \
+         config to see which line fails"
     )]
     Secret,
     #[error(transparent)]
     Config(template::TemplateFailure),
     #[error(
-        "the template fails with the data of a secret that it reads, or that data is too large"
+        "failed to render the template: the data of a secret that it reads causes an error or is \
+         too large"
     )]
     DataOfSecret,
 }
@@ -153,7 +155,8 @@ mod tests {
     use super::*;
     use shoal_model::SecretId;
 
-    /// The error of `template` in a container whose secret `pw` has this data.
+    /// Returns the error from evaluating `template` in a container whose secret `pw` contains
+    /// `password`.
     fn error(kind: SecretKind, template: &str, password: &str) -> String {
         let used = SecretRef {
             kind: SecretKind::Secret,

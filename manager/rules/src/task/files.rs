@@ -24,9 +24,9 @@ enum FileError {
     Template(#[from] FillError),
     #[error(transparent)]
     Variable(#[from] UnfitValue),
-    #[error("the templates of the service's tasks are too large together")]
+    #[error("the total size of the templates of the service's tasks is too large")]
     TemplatesTooLarge,
-    #[error("the task's files have over {TASK_FILES_BYTES_MAX} bytes")]
+    #[error("the task's files exceed {TASK_FILES_BYTES_MAX} bytes")]
     FilesTooLarge,
 }
 
@@ -51,7 +51,8 @@ pub fn of_tasks<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> Vec
         .collect()
 }
 
-/// `templated_bytes` counts the cost of the templates of the task's service.
+/// Returns the secrets and configs of one task. `templated_bytes` accumulates the cost of the
+/// templates of the task's service.
 pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> TaskFiles {
     // A template can only read files that the task has anyway.
     let values = FileValues::new(&task.spec.container, |used| {

@@ -1,4 +1,4 @@
-//! What a user is told when the kernel has killed a process of a task for lack of memory.
+//! Messages for the user about a task's process that the kernel has killed for lack of memory.
 
 use shoal_model::Task;
 use shoal_model::task::ExitCause;
@@ -12,36 +12,41 @@ pub fn survived(task: &Task) -> Option<MemoryKill> {
     later.all(|exit| exit.cause != ExitCause::OutOfMemory).then_some(kill)
 }
 
-/// Says what was full.
+/// Describes which memory was exhausted.
 pub fn cause(task: &Task, shortage: Shortage) -> String {
     match (shortage, limit_mib(task)) {
         (_, 0) => shortage.clause().to_owned(),
         (Shortage::Limit, limit) => format!("its limit of {limit} MiB was reached"),
-        (Shortage::Server, limit) => format!("its server was full, not its limit of {limit} MiB"),
-        (Shortage::Unknown, limit) => format!("its limit of {limit} MiB or its server was full"),
+        (Shortage::Server, limit) => {
+            format!("its node ran out of memory; its limit of {limit} MiB was not reached")
+        }
+        (Shortage::Unknown, limit) => {
+            format!("either its limit of {limit} MiB was reached or its node ran out of memory")
+        }
     }
 }
 
-/// Says what to do. It never advises raising a limit that was not reached.
+/// Returns the suggested fix. It never advises raising a limit that was not reached.
 pub fn advice(task: &Task, shortage: Shortage) -> String {
-    const MAKE_CAPACITY: &str = "see what takes the server's memory with `shoal top`, and limit \
-                             or move that, or give the server more memory";
+    const MAKE_CAPACITY: &str = "use `shoal top` to find what uses the node's memory, then limit \
+         or move that workload, or add memory to the node";
     let raise = format!(
         "raise its limit of {} MiB with `shoal svc update --limit-memory SIZE {}`",
         limit_mib(task),
         task.service_name
     );
     match shortage {
-        Shortage::Limit => format!("{raise}, or make the program use less"),
+        Shortage::Limit => format!("{raise}, or reduce the program's memory use"),
         Shortage::Server => MAKE_CAPACITY.to_owned(),
-        Shortage::Unknown => format!("{MAKE_CAPACITY}; if the server has free memory, {raise}"),
+        Shortage::Unknown => format!("{MAKE_CAPACITY}; if the node has free memory, {raise}"),
     }
 }
 
-/// Says that the task has [`survived`] this kill.
+/// Returns a message saying that the task has [`survived`] this kill.
 pub fn lost_process(task: &Task, kill: MemoryKill) -> String {
     format!(
-        "one of its processes ran out of memory and was killed: {} ({}); the others ran on",
+        "one of its processes ran out of memory and was killed: {} ({}); the other processes kept \
+         running",
         cause(task, kill.shortage),
         kill.at.format("%Y-%m-%d %H:%M:%S UTC")
     )

@@ -126,7 +126,8 @@ pub(crate) fn fence_after_down(state: &State, now: Moment) -> Duration {
 /// `limit`.
 pub(crate) fn limit_after_down(state: &State, now: Moment, limit: Duration) -> Duration {
     match former_fence(state, now, limit) {
-        // The node may have been declared down under a lower node timeout than the current one.
+        // The timeouts were changed recently, so wait for the full limit: the node may have been
+        // declared down under a lower node timeout.
         Some(_) => limit,
         None => limit.saturating_sub(state.heartbeats().down_limit),
     }
@@ -170,7 +171,8 @@ pub fn orphaned_status(task: &Task, now: Timestamp, reason: &str) -> TaskStatus 
 pub fn broken_path(state: &State, task: &Task) -> Option<String> {
     let node = state.node_name(task.node_id.filter(|_| is_behind_broken_path(state, task))?);
     Some(format!(
-        "other nodes can't reach `{}` on node `{node}`, so the old task stays: see `shoal net check`",
+        "other nodes can't reach `{}` on node `{node}`, so the old task keeps running: see `shoal \
+         net check`",
         task.name()
     ))
 }

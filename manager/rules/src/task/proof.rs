@@ -20,13 +20,14 @@ pub struct Proofs<'a> {
     pub now: Moment,
 }
 
-/// Whether the task was made by an update or a planned replacement, and so has to prove itself.
+/// Whether the task was created by an update or a planned replacement, and so must serve for a
+/// minimum time to count as healthy.
 pub(crate) const fn is_watched(task: &Task) -> bool {
     task.proof_times.is_some() || task.monitor_ns.is_some()
 }
 
 impl Proofs<'_> {
-    /// For how long the task is known to have served.
+    /// Returns how long the task is known to have served.
     pub fn of(self, task: &Task) -> Proof {
         if task.proof_times.is_some() {
             return task.status.proof;
@@ -77,14 +78,15 @@ impl Proofs<'_> {
         if task.status.has_flapped() {
             return Some((times, Duration::MAX));
         }
-        // A node whose daemon is away can't report a crash.
+        // Infer nothing while the node's daemon is restarting, because it can't report a crash.
         if node.hold_until.is_some() {
             return None;
         }
         let (served, blind) = (now.age(task.meta.updated_at), self.blind_time());
         let is_on_trial = task.spec_version >= service.spec_version;
         let Some(window_ns) = task.monitor_ns.filter(|_| is_on_trial) else {
-            // A node that has just returned may not have reported on its tasks yet.
+            // Limit the time by the node's last change, because a node that has just reconnected
+            // may not have reported on its tasks yet.
             let before = Duration::from_nanos(times.min_healthy_ns).saturating_sub(blind);
             return Some((times, served.min(now.age(node.meta.updated_at) + before)));
         };
@@ -94,7 +96,7 @@ impl Proofs<'_> {
         is_heard.then(|| (times, served.min(now.in_this_term().age(node.meta.updated_at))))
     }
 
-    /// For how long a node that has died still counts as ready.
+    /// Returns how long a dead node can still appear ready before it is declared down.
     pub(crate) fn blind_time(self) -> Duration {
         self.state.heartbeats().down_limit + DOWN_STORED_WITHIN
     }

@@ -39,7 +39,8 @@ pub(crate) fn is_awaited_server(state: &State, service: &Service) -> bool {
     spec.job.is_none() && spec.task.writes_data() && dependencies.any(|it| it.service == spec.name)
 }
 
-/// Why the deployment of `stack` no longer waits for the service. An update has its own deadline.
+/// Returns an error message if the service has missed its deadline to become ready in the
+/// deployment of `stack`. `None` during an update, which has its own deadline.
 pub(crate) fn overdue(
     state: &State,
     stack: &Stack,

@@ -41,7 +41,7 @@ pub fn silence(spec: &SilenceSpec, duration: Duration) -> Result<(), Invalid> {
     })?;
     if let Some(subject) = &spec.subject {
         line("Subject", subject)?;
-        ensure(!subject.is_empty(), "Subject", || "it is empty: give a name".to_owned())?;
+        ensure(!subject.is_empty(), "Subject", || "must not be empty: specify a name".to_owned())?;
     }
     line("Comment", &spec.comment)
 }

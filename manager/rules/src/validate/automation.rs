@@ -33,13 +33,15 @@ pub(super) fn autoscale(spec: &ServiceSpec) -> Result<(), Invalid> {
     let resources = &spec.task.resources;
     let has_memory = resources.limits.memory_bytes > 0 || resources.reservations.memory_bytes > 0;
     ensure(memory_percent.is_none() || has_memory, &format!("{FIELD}.memory"), || {
-        "it is a percentage of a task's memory: add `--limit-memory` or `--reserve-memory`"
+        "the target is a percentage of a task's memory limit or reservation: add `--limit-memory` \
+         or `--reserve-memory`"
             .to_owned()
     })?;
     spec.local_data().map_or(Ok(()), |mount| {
         let problem = format!(
-            "`{}` holds data of one task or node, which replicas that come and go would not share: \
-             use a shared volume with `many-writers` or a read-only bind, or scale manually",
+            "`{}` stores data that is local to one task or node, so autoscaled replicas would not \
+             share it: use a shared volume with `many-writers` or a read-only bind mount, or \
+             scale manually",
             mount.target.escape_debug()
         );
         Err(Invalid::new(FIELD, problem))
@@ -51,12 +53,13 @@ pub(super) fn follow_image(spec: &ServiceSpec) -> Result<(), Invalid> {
     let Some(seconds) = spec.follow_image_s else { return Ok(()) };
     ensure(seconds > 0, FIELD, || "use at least a second".to_owned())?;
     ensure(spec.job.is_none() || spec.schedule.is_some(), FIELD, || {
-        "each new image would run the job again: give it a schedule, or update it manually"
+        "each new image would run the job again: add a schedule to the job, or update its image \
+         manually"
             .to_owned()
     })?;
     let image = &spec.task.container.image;
     let has_tag = Reference::parse(image).is_ok_and(|name| name.tag().is_some());
     ensure(has_tag && !image.starts_with("sha256:"), FIELD, || {
-        format!("`{}` has no tag to follow: use NAME:TAG", image.escape_debug())
+        format!("`{}` has no tag to check for new images: use NAME:TAG", image.escape_debug())
     })
 }

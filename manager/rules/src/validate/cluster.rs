@@ -69,8 +69,8 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     if let Some((field, rule)) = spec.raft_ticks.objection() {
         return Err(Invalid::new(field, rule.to_owned()));
     }
-    // Heartbeats get no response during an election, and an election must not cause tasks to be
-    // fenced.
+    // Check that a raised election timeout is short enough. Heartbeats get no response during an
+    // election, and that must not cause tasks to be fenced.
     let election = spec.raft_ticks.election;
     let is_raised = election > shoal_model::cluster::RaftTicks::default().election;
     let gap_ms = u64::from(election) * ELECTION_MS_PER_TICK + spec.heartbeat_period_ms;
@@ -98,7 +98,7 @@ fn external_cas(spec: &ClusterSpec) -> Result<(), Invalid> {
         for name in service.options.keys() {
             ensure(OPTIONS.contains(&name.as_str()), FIELD, || {
                 format!(
-                    "unknown option `{}`: there are {}",
+                    "unknown option `{}`: the valid options are {}",
                     name.escape_debug(),
                     OPTIONS.join(" and ")
                 )

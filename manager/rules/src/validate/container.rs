@@ -90,8 +90,8 @@ fn env(env: &[String]) -> Result<(), Invalid> {
 }
 
 fn hostname(name: &str) -> Result<(), Invalid> {
-    // As in Docker, it need not be a DNS name. It is written into /etc/hosts, where a space would
-    // end it.
+    // As in Docker, the host name need not be a DNS name. Whitespace is rejected because the name
+    // is written into /etc/hosts, where a space would end it.
     let well_formed = !name.contains(|it: char| it.is_whitespace() || it.is_control());
     ensure(well_formed && name.len() <= HOSTNAME_CHARS_MAX, &field("Hostname"), || {
         format!(

@@ -1,4 +1,4 @@
-//! A new service that turns out to be a job.
+//! Detects a new service that is really a job, and converts it.
 //!
 //! A Compose file does not say whether a service without `restart` is a server or a setup step. So
 //! such a service is on trial during its first deployment: if its program exits with 0, it becomes
@@ -86,8 +86,8 @@ pub(crate) fn is_news(state: &State, stack: &Stack, member: &Member) -> bool {
     })
 }
 
-/// A service is new until a deployment with it has completed, because the first attempt often fails
-/// on a wrong setting.
+/// Whether no deployment with this service has completed yet. A failed attempt doesn't count,
+/// because the first one often fails on a wrong setting.
 fn is_new(state: &State, stack: &Stack, member: &Member, service: &Service) -> bool {
     let completed = stack.earlier.iter().rfind(|it| it.state == DeploymentState::Completed);
     let parts = completed.into_iter().flat_map(|version| state.parts_of(version.deployment_id));

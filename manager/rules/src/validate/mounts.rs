@@ -9,12 +9,13 @@ use std::path::{Component, Path};
 
 const PROPAGATIONS: [&str; 7] = ["", "private", "rprivate", "shared", "rshared", "slave", "rslave"];
 
-/// Permission bits.
+/// The highest valid file mode: all permission bits set.
 const MODE_MAX: u32 = 0o7777;
 
 const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts";
 
-/// Image mounts are numbered after the other mounts, as the API shows them.
+/// Checks the mounts. In error messages, image mounts are numbered after the other mounts, as the
+/// API shows them.
 pub(super) fn mounts(spec: &ContainerSpec) -> Result<(), Invalid> {
     list_bound(FIELD, &spec.mounts)?;
     list_bound(FIELD, &spec.image_mounts)?;

@@ -6,10 +6,10 @@ use shoal_model::image::reference::check_name_or_id;
 /// Maximum length of a service's name: it is a DNS label.
 const SERVICE_NAME_CHARS_MAX: usize = 63;
 
-/// Maximum length of a network's name: containers find it in their search domains.
+/// Maximum length of a network's name, which appears in containers' DNS search domains.
 const NETWORK_NAME_CHARS_MAX: usize = 63;
 
-/// Maximum length of a volume's name: it is a directory.
+/// Maximum length of a volume's name, which is used as a directory name.
 const VOLUME_NAME_CHARS_MAX: usize = 255;
 
 /// Maximum length of an image reference.

@@ -86,7 +86,7 @@ pub(super) fn task_networks(spec: &ServiceSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// As in Docker, an option that the driver does not know is kept.
+/// Checks the driver options of a network attachment. As in Docker, unknown options are accepted.
 fn driver_options(field: &str, options: &Labels) -> Result<(), Invalid> {
     labels(field, options)?;
     ensure(!options.contains_key(ENDPOINT_INTERFACE_NAME), field, || {

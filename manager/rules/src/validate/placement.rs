@@ -20,7 +20,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
     }
     let is_possible = spec.together == Together::Off || spec.mode != ServiceMode::Global;
     ensure(is_possible, "Labels.shoal.together", || {
-        "a global service has a task on every node: use `off`".to_owned()
+        "a global service has a task on every node, so co-location does not apply: use `off`"
+            .to_owned()
     })?;
     replica_group(spec)?;
     ensure(spec.affinities.len() <= AFFINITIES_MAX, NEAR, || {
@@ -34,7 +35,9 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
         let field = if is_near { NEAR } else { "Labels.shoal.apart" };
         let other = &affinity.service;
         ensure(spec.mode != ServiceMode::Global, field, || {
-            "a global service has a task on every node: use `--constraint`".to_owned()
+            "a global service has a task on every node, so affinity rules do not apply: use \
+             `--constraint`"
+                .to_owned()
         })?;
         names::service_name(other).map_err(|err| Invalid::new(field, err.problem))?;
         if let Some(label) = &affinity.label {
@@ -46,7 +49,7 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
             })?;
         }
         ensure(!is_near || *other != spec.name, field, || {
-            "a service can't be near itself: use `--constraint`".to_owned()
+            "a service can't have an affinity to itself: use `--constraint`".to_owned()
         })?;
         ensure(seen.insert((other, &affinity.label)), field, || {
             format!(
@@ -60,7 +63,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
 fn replica_group(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "Labels.shoal.replica-group";
     let Membership::Declared(name) = &spec.replica_group else { return Ok(()) };
-    // `true` would put the members of two different databases into one group.
+    // Reject values such as `true` as a group name: they would put the members of two different
+    // databases into one group.
     let is_name = names::service_name(name).is_ok() && !["true", "on"].contains(&name.as_str());
     ensure(is_name, FIELD, || {
         format!(

@@ -35,7 +35,10 @@ pub(super) fn endpoint(spec: &EndpointSpec) -> Result<(), Invalid> {
         let twice = spec.ports[..index].iter().any(|other| same(port, other));
         ensure(!twice, &format!("{field}.PublishedPort"), || {
             let protocol = port.protocol.as_str();
-            format!("{}/{protocol} is published twice: give each its own port", port.published)
+            format!(
+                "{}/{protocol} is published twice: use a different published port for each entry",
+                port.published
+            )
         })?;
     }
     match spec.sticky_s {
@@ -55,8 +58,8 @@ fn same(one: &PortConfig, other: &PortConfig) -> bool {
     clash(one, other) || (on_one_node && share_address(one, other))
 }
 
-/// Addresses and clients are networks without host bits. Only the network across hosts supports
-/// them.
+/// Checks a port's bind addresses and allowed clients. They must be networks without host bits, and
+/// are supported only in ingress mode.
 fn addresses(field: &str, port: &PortConfig) -> Result<(), Invalid> {
     for (name, nets) in [("Addrs", &port.addrs), ("Allow", &port.allow)] {
         let field = format!("{field}.{name}");

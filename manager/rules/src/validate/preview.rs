@@ -21,7 +21,8 @@ const LIFETIMES_MS: RangeInclusive<u64> = 1_000..=366 * 24 * 3_600_000;
 /// A preview lasts at least this long after a recovery of the cluster.
 const RECOVERED_LIFETIME_MIN: Duration = Duration::from_secs(24 * 3_600);
 
-/// The id of the stack once the request is committed, if it is a preview then.
+/// Returns the id that the stack will have after the request is committed. `None` if it will not be
+/// a preview.
 pub fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
     match state.stack_by_name(&request.name) {
         Some(stack) => stack.expiry.map(|_| stack.id),
@@ -49,7 +50,9 @@ pub(crate) fn expiry_after(
     let kept = present.map(|expiry| expiry.lifetime_ms);
     let Some(lifetime_ms) = request.options.expires_after_ms.or(kept) else { return Ok(None) };
     if !LIFETIMES_MS.contains(&lifetime_ms) {
-        return Err(Failure::invalid("`--expires`: a preview lasts from a second to a year"));
+        return Err(Failure::invalid(
+            "`--expires`: the lifetime of a preview must be between a second and a year",
+        ));
     }
     if present.is_none() && (before.is_some() || has_objects(state, name)) {
         return Err(Failure::precondition(format!(
@@ -75,16 +78,17 @@ fn being_removed(state: &State, name: &str) -> Failure {
     let way_out = match silent.next().map(|id| state.node_name(id)) {
         Some(node) => {
             format!(
-                "it has data on node `{node}`, which is down: bring that back, or use another name"
+                "it has data on node `{node}`, which is down: bring the node back, or use another \
+                 name"
             )
         }
-        None => "deploy again when it is gone".to_owned(),
+        None => "deploy again when the removal has finished".to_owned(),
     };
     Failure::precondition(format!("preview `{name}` is being removed; {way_out}"))
 }
 
-/// The write that begins the removal of a preview, and ends its deployment. `None`: there is
-/// nothing to begin.
+/// Returns the write that starts removing a preview, and ends its deployment. `None` if there is no
+/// removal to start.
 pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
     let expiry = stack.expiry.filter(|expiry| !expiry.is_removing)?;
     let mut stack = stack.clone();
@@ -130,18 +134,17 @@ pub fn adapted(id: StackId, spec: &ServiceSpec) -> ServiceSpec {
 /// Returns warnings about what [`adapted`] removes from the spec.
 pub(crate) fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let backed_up = spec.volumes.iter().filter(|(_, policy)| policy.backup.is_some());
-    backed_up
-        .map(|(name, _)| format!("volume `{name}` is not backed up: a preview makes no backups"))
+    backed_up.map(|(name, _)| format!("volume `{name}` is not backed up: previews have no backups"))
 }
 
-/// Whether the preview has made this volume. That says nothing about the data that is in it now.
+/// Whether the preview created this volume. The data in it may still have come from elsewhere.
 pub(crate) fn has_made(stack: &Stack, volume: &Volume) -> bool {
     stack.expiry.is_some()
         && volume.stack() == Some(&stack.name)
         && is_marked(stack.id, &volume.labels)
 }
 
-/// The preview that has made this volume.
+/// Returns the preview that created this volume.
 pub fn maker<'a>(state: &'a State, volume: &Volume) -> Option<&'a Stack> {
     state.stack_by_name(volume.stack()?).filter(|stack| has_made(stack, volume))
 }
@@ -178,8 +181,8 @@ pub(crate) fn check_member(
     preview.map_or(Ok(()), |stack| check_spec(state, &stack.name, stack.id, spec))
 }
 
-/// Refuses a spec with which the preview `stack` would make backups, or reach data that it has not
-/// made.
+/// Rejects a spec with which the preview `stack` would make backups, or access data that it did not
+/// create.
 pub fn check_spec(
     state: &State,
     stack: &str,
@@ -204,8 +207,8 @@ pub fn check_policy(state: &State, volume: &Volume, policy: &VolumePolicy) -> Re
 
 fn no_backups(volume: &str, stack: &str) -> Failure {
     Failure::precondition(format!(
-        "volume `{volume}` belongs to the preview `{stack}`, which makes no backups: keep data that matters in a stack \
-         without `--expires`"
+        "volume `{volume}` belongs to the preview `{stack}`, and previews have no backups: keep \
+         important data in a stack without `--expires`"
     ))
 }
 
@@ -221,8 +224,8 @@ fn mount_refusal(state: &State, stack: &str, id: StackId, mount: &Mount) -> Opti
             };
             (!mount.read_only && foreign_mounts().any(is_written)).then(|| {
                 format!(
-                    "a preview may not write to `{source}`, as a service of another stack does: mount it read-only, or use \
-                     a volume"
+                    "a preview may not write to `{source}`, because a service of another stack \
+                     writes to it: mount it read-only, or use a volume"
                 )
             })
         }
@@ -232,22 +235,25 @@ fn mount_refusal(state: &State, stack: &str, id: StackId, mount: &Mount) -> Opti
             let existing: Vec<_> =
                 state.volumes().filter(|volume| may_name(name, &volume.name)).collect();
             let why = if mount.plugin().is_some() || options.contains_key("device") {
-                "its data is not on the node, and may be another stack's: leave its driver and the options out"
+                "its data is not on the node, and may belong to another stack: remove its driver \
+                 and driver options"
             } else if name.is_empty() {
                 return None;
             } else if !name.starts_with(&format!("{stack}_")) {
-                "its name does not begin with that of the stack: leave its `name` and `external` out"
+                "its name does not begin with the stack's name: remove its `name` and `external` \
+                 keys"
             } else if !existing.iter().all(is_own)
                 || (existing.is_empty() && foreign_mounts().any(is_mounted_outside))
             {
-                "it was there before the preview: give the preview another name"
+                "it existed before the preview: give the preview another name"
             } else if !is_marked(id, labels) {
                 "it is not in the stack's file: add it there, and run `shoal stack deploy`"
             } else {
                 return None;
             };
             Some(format!(
-                "a preview mounts only volumes that it makes itself, and not `{name}`, because {why}"
+                "a preview may mount only volumes that it creates; it can't mount `{name}`, \
+                 because {why}"
             ))
         }
     }

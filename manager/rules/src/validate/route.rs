@@ -12,7 +12,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 
 const FIELD: &str = "Shoal.Routes";
-/// The maximum number of address blocks in a route's `allow`. Each request walks through that list.
+/// The maximum number of address blocks in a route's `allow`. The list is scanned for each request.
 const BLOCKS_MAX: usize = 256;
 const HEADERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 128;
@@ -84,7 +84,8 @@ enum RouteError {
     )]
     NoPage { name: String },
     #[error(
-        "config `{name}` has {bytes} bytes, and a page at most {PAGE_BYTES_MAX}: link to its images"
+        "config `{name}` is {bytes} bytes, but the limit for a page is {PAGE_BYTES_MAX}: link to \
+         images instead of embedding them"
     )]
     LargePage { name: String, bytes: usize },
     #[error(
@@ -95,7 +96,7 @@ enum RouteError {
     NoPort,
     #[error("`redirect` needs a host without `*`")]
     WildcardRedirect,
-    #[error("it redirects to itself: name another host")]
+    #[error("the route redirects to itself: specify another host")]
     CircularRedirect,
     #[error("`allow`: {count} blocks: at most {BLOCKS_MAX} are allowed")]
     TooManyBlocks { count: usize },
@@ -129,7 +130,7 @@ fn require(holds: bool, otherwise: RouteError) -> Result<(), RouteError> {
     if holds { Ok(()) } else { Err(otherwise) }
 }
 
-/// What the route needs of its service and of the cluster.
+/// Checks that the service and the cluster meet the route's requirements.
 fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), RouteError> {
     if let Some(name) = route.basic_auth.as_ref().filter(|_| state.route_secret(route).is_none()) {
         return Err(RouteError::NoSecret { name: name.escape_debug().to_string() });
@@ -210,7 +211,8 @@ pub(super) fn proxy(settings: &ProxySettings) -> Result<(), Invalid> {
     blocks(&settings.trusted_proxies).map_err(|why| Invalid::new("Shoal.TrustedProxies", why))?;
     let has_peers = !settings.proxy_protocol || !settings.trusted_proxies.is_empty();
     ensure(has_peers, "Shoal.ProxyProtocol", || {
-        "it is accepted only from trusted proxies, and there are none: name them with `--trusted-proxy`"
+        "the PROXY protocol is accepted only from trusted proxies, and none are set: add them \
+         with `--trusted-proxy`"
             .to_owned()
     })
 }

@@ -6,8 +6,8 @@ use shoal_model::route::options::{
     is_token,
 };
 
-/// The maximum number of items in each list of a route's options. Each request walks through those
-/// lists.
+/// The maximum number of items in each list of a route's options. The lists are scanned for each
+/// request.
 const ITEMS_MAX: usize = 32;
 const ITEM_BYTES_MAX: usize = 300;
 const VALUE_BYTES_MAX: usize = 4_096;
@@ -17,7 +17,7 @@ const VALUE_BYTES_MAX: usize = 4_096;
 pub(super) enum OptionError {
     #[error("`{option}` is given more than {ITEMS_MAX} times")]
     TooMany { option: &'static str },
-    #[error("`{option}` `{name}`: this is not a name that HTTP allows")]
+    #[error("`{option}` `{name}`: this name is not valid in HTTP")]
     Name { option: &'static str, name: String },
     #[error("`request-header` `{name}`: only the proxy sets this header: remove it")]
     FramingHeader { name: String },
@@ -32,19 +32,20 @@ pub(super) enum OptionError {
     #[error("the options `cors-…` need an origin: add one, as in `cors=https://app.example.com`")]
     NoOrigin,
     #[error(
-        "`cors` `{origin}`: expected `*`, or an origin as browsers send it, such as \
-         `https://app.example.com`: in lower case, and without a path, a `*` or the scheme's usual port"
+        "`cors` `{origin}`: expected `*`, or an origin such as `https://app.example.com` (lower \
+         case, without a path, a wildcard or the scheme's default port)"
     )]
     Origin { origin: String },
     #[error(
-        "`cors-credentials` can't go with `{option}=*`, which browsers refuse then: name each one"
+        "`cors-credentials` can't be used with `{option}=*`, because browsers reject that \
+         combination: list the values explicitly"
     )]
     CredentialsForAll { option: &'static str },
     #[error("`rate-burst` needs a limit: add one, as in `rate-limit=100/s`")]
     NoRate,
     #[error("`rate-limit` needs a period from 1ms to 720h, and `rate-burst` at least 1")]
     Rate,
-    #[error("`error-status` `{range}`: only statuses from 400 to 599 can have a page")]
+    #[error("`error-status` `{range}`: only statuses from 400 to 599 can have an error page")]
     Status { range: StatusRange },
 }
 

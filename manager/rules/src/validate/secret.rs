@@ -42,7 +42,8 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
     })?;
     if spec.labels.contains_key(SECRET_LABEL) {
         ensure(*kind == SecretKind::Secret, SECRET_LABEL, || {
-            "readers see the data of a config: put the certificate and its key in a secret"
+            "the data of a config is visible to users with read access: put the certificate and \
+             its key in a secret"
                 .to_owned()
         })?;
         Site::from_bundle(data, CertificateSource::Secret(name.clone())).map_err(|why| {
@@ -101,8 +102,8 @@ fn variables(spec: &ContainerSpec) -> Result<(), Invalid> {
         })?;
         ensure(!plain.contains(variable), VARIABLES_FIELD, || {
             format!(
-                "`{variable}` is also set as a plain variable: remove that with `--env-rm {variable}`, or from \
-                 `environment` and `env_file` in a stack"
+                "`{variable}` is also set as a plain variable: remove the plain variable with \
+                 `--env-rm {variable}`, or from `environment` and `env_file` in a stack"
             )
         })?;
     }
@@ -122,7 +123,8 @@ fn variable_data(
         .map_err(|why| Invalid::new(VARIABLES_FIELD, format!("{place}: {why}")))?;
     ensure(earlier_bytes + value.len() <= TASK_VARIABLES_BYTES_MAX, VARIABLES_FIELD, || {
         format!(
-            "{place}: the variables from secrets have over {TASK_VARIABLES_BYTES_MAX} bytes together: mount some as files"
+            "{place}: the variables from secrets exceed {TASK_VARIABLES_BYTES_MAX} bytes in \
+             total: mount some as files"
         )
     })
 }
@@ -172,7 +174,8 @@ pub(crate) fn task_files(
         bytes += data.len().max(content.len());
         ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
             format!(
-                "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
+                "the secrets and configs of `{name}` exceed {TASK_FILES_BYTES_MAX} bytes: use a \
+                 volume"
             )
         })?;
         // A service without tasks is counted as having one task, because this check also evaluates
@@ -182,8 +185,9 @@ pub(crate) fn task_files(
             FIELD,
             || {
                 format!(
-                    "the templated secrets and configs of the {count} tasks of `{name}` have over \
-             {TEMPLATED_FILES_BYTES_MAX} bytes: move the large parts into files that are not templates"
+                    "the templated secrets and configs of the {count} tasks of `{name}` exceed \
+                     {TEMPLATED_FILES_BYTES_MAX} bytes: move the large parts into files that are \
+                     not templates"
                 )
             },
         )?;

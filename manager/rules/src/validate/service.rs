@@ -29,10 +29,11 @@ const SCHEDULE_BYTES_MAX: usize = 512;
 /// Times of a probe, in milliseconds: up to a day.
 const PROBE_MS: std::ops::RangeInclusive<u64> = 10..=24 * 3600 * 1000;
 
-/// Thousandths in a whole.
+/// The value that stands for 100%, in thousandths.
 const PERMILLE_MAX: u32 = 1_000;
 
-/// Checks a service; `down_limit_ms_min` is the cluster's lease and its margin.
+/// Checks a service spec. `down_limit_ms_min` is the lowest allowed node timeout: the cluster's
+/// lease plus its margin.
 ///
 /// # Errors
 /// [`Invalid`] with the first field that is wrong.
@@ -119,16 +120,18 @@ fn schedule(spec: &ServiceSpec) -> Result<(), Invalid> {
 fn deadline(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "Labels.shoal.update-deadline";
     let Some(ms) = spec.update_deadline_ms else { return Ok(()) };
-    ensure(spec.job.is_none(), FIELD, || "jobs have no updates: remove it".to_owned())?;
+    ensure(spec.job.is_none(), FIELD, || "jobs have no updates: remove this setting".to_owned())?;
     duration(FIELD, ms.saturating_mul(1_000_000))
 }
 
 fn promotion(spec: &ServiceSpec) -> Result<(), Invalid> {
     const FIELD: &str = "Labels.shoal.promote-after";
     let Some(ms) = spec.promote_after_ms else { return Ok(()) };
-    ensure(spec.job.is_none(), FIELD, || "jobs have no canaries: remove it".to_owned())?;
+    ensure(spec.job.is_none(), FIELD, || "jobs have no canaries: remove this setting".to_owned())?;
     ensure(!spec.ignores_requests, FIELD, || {
-        "only requests can promote a canary: use `--judge on`, or `--promote-after off`".to_owned()
+        "automatic promotion of a canary requires release analysis: use `--judge on`, or \
+         `--promote-after off`"
+            .to_owned()
     })?;
     duration(FIELD, ms.saturating_mul(1_000_000))
 }

@@ -1,4 +1,4 @@
-//! Tables of specs and their refusals.
+//! Table-driven tests of specs and their validation errors.
 
 use super::names::image_reference;
 use super::{attachment, cluster, network, service, service_name, volume_name};
@@ -8,8 +8,8 @@ use shoal_model::spec::{
 };
 use shoal_model::{ClusterSpec, NetworkId, ServiceMode, ServiceSpec};
 
-/// A valid service after `change` is refused with a text that begins like this; empty: it is still
-/// valid.
+/// Applies `change` to a valid service, and checks that the validation error starts with
+/// `expected`. An empty `expected` means that the service must still be valid.
 fn check(expected: &str, change: impl FnOnce(&mut ServiceSpec)) {
     let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     spec.task.container.image = "nginx".to_owned();

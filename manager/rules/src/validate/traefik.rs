@@ -26,7 +26,8 @@ pub(crate) fn traefik_labels(
     if switches_on || new.traefik != old.traefik {
         traefik_settings(state, &new.traefik)?;
         ensure(new.traefik.is_reviewed || !new.traefik_labels, "Shoal.TraefikReviewed", || {
-            "set it to true with the other settings: `shoal swarm update --traefik-labels` does"
+            "must be set to true together with the other Traefik settings: use `shoal swarm \
+             update --traefik-labels`"
                 .to_owned()
         })?;
     }
@@ -73,7 +74,7 @@ pub fn traefik_settings(state: &State, settings: &TraefikSettings) -> Result<(),
     settings.configs.iter().try_for_each(|name| {
         let missing = || {
             let problem = format!(
-                "config `{}` does not exist: create it from Traefik's file",
+                "config `{}` does not exist: create it from your Traefik configuration file",
                 name.escape_debug()
             );
             Invalid::new("Shoal.TraefikConfigs", problem)
@@ -119,7 +120,8 @@ pub(super) fn refusal(conflict: &Conflict, name: &str) -> Invalid {
         }
         Contested::OwnRoute(key) | Contested::Route(key) => taken(key, other, name),
         Contested::RouterName(router) => format!(
-            "service `{other}` has a router `{}`, and Traefik would drop both: give that of `{name}` another name",
+            "service `{other}` also has a router named `{}`, and Traefik would drop both routers: \
+             rename the router of `{name}`",
             router.escape_debug()
         ),
     };

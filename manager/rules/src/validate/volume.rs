@@ -34,7 +34,7 @@ const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
     let VolumePolicy { backup, copies, apart: _, one_writer: _, off, snapshots } = policy;
     ensure(!off.iter().any(|part| part.is_in(policy)), &format!("{field}.Off"), || {
-        "it turns off a setting that is given too: leave one of them out".to_owned()
+        "a setting is both specified and turned off: remove one of the two".to_owned()
     })?;
     if let Snapshots::On { size_bytes } = snapshots {
         image_size(&format!("{field}.Snapshots"), *size_bytes)?;
@@ -63,7 +63,9 @@ pub(super) fn declarations(spec: &ServiceSpec) -> Result<(), Invalid> {
         let has_device = matches!(&mount.kind, MountKind::Volume { options, .. } if options.contains_key("device"));
         let is_local = !has_device && mount.plugin().is_none() && !mount.is_shared(&[]);
         ensure(is_local || !policy.needs_local_data(), &field, || {
-            "a volume on shared storage, a device or a plugin can't have backups or copies: use the tools of that storage".to_owned()
+            "a volume on shared storage, a device or a plugin can't have backups or standby \
+             copies: use the tools of that storage"
+                .to_owned()
         })?;
         volume_policy(&field, policy)?;
     }
@@ -95,7 +97,9 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
         short(&field, &schedule.times)?;
         let times = schedule.times.escape_debug();
         schedule.check_times().map_err(|why| Invalid::new(&field, format!("`{times}`: {why}")))?;
-        ensure(schedule.zone.is_known(), &field, || "its time zone is not known".to_owned())?;
+        ensure(schedule.zone.is_known(), &field, || {
+            "the schedule's time zone is not known".to_owned()
+        })?;
     }
     ensure(*pause_max <= PAUSE_MAX, &format!("{field}.MaxPause"), || {
         format!("{pause_max:?}: at most {PAUSE_MAX:?} is allowed")
@@ -141,7 +145,8 @@ fn copy_policy(field: &str, policy: &CopyPolicy) -> Result<(), Invalid> {
     });
     ensure(is_possible, &format!("{field}.FailoverWithin"), || {
         format!(
-            "it must be longer than the {every:?} between two copies (`--copy-every`), and at most 30 days"
+            "must be longer than the replication interval of {every:?} (`--copy-every`), and at \
+             most 30 days"
         )
     })
 }
@@ -163,6 +168,6 @@ pub fn snapshot(start: &str) -> Result<(), Invalid> {
     let is_id = SNAPSHOT_DIGITS.contains(&start.len())
         && start.bytes().all(|byte| byte.is_ascii_hexdigit());
     ensure(is_id, "Snapshot", || {
-        "expected an id from `shoal volume backups`, or its beginning".to_owned()
+        "expected an id from `shoal volume backups`, or a prefix of one".to_owned()
     })
 }

@@ -14,7 +14,7 @@ use shoal_model::stack::variables::{Filling, StackVariables, TakenVariables, Var
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who has chosen a value.
+/// The kind of user who set a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setter {
     Admin,
@@ -67,7 +67,8 @@ impl Setter {
 /// The variables of a version that deployers have chosen, each with its deployer.
 pub(super) type Chosen<'a> = BTreeMap<&'a VariableKey, Option<IdentityId>>;
 
-/// Checks an admin's version, which has these `items`.
+/// Checks a version that an admin deploys against the permissions of the deployers whose values it
+/// uses. `items` is the version's content.
 pub(super) fn check<'a>(
     state: &State,
     request: &'a DeployStack,
@@ -108,16 +109,16 @@ pub(super) fn check<'a>(
                 .or_else(|| changed_backups(state, items, &chosen))
         };
     let way_out = if is_rollback {
-        "take the earlier version's with `--restore-secrets`"
+        "use `--restore-secrets` to restore the earlier version's values"
     } else {
-        "give your own in `.env` or with `shoal env set`"
+        "set your own values in `.env` or with `shoal env set`"
     };
     let Some(excess) = excess else { return Ok(chosen) };
     let names = Vec::from_iter(chosen.keys().map(ToString::to_string)).join(", ");
     let text = format!(
-        "a deployer may have chosen {names}, and this version needs more rights than that deployer \
-         has. Review the values with `shoal env accept -p {stack}`, or {way_out}. What needs \
-         an admin:\n{excess}"
+        "a deployer may have set {names}, and this version needs more permissions than that \
+         deployer has. Review the values with `shoal env accept -p {stack}`, or {way_out}. What \
+         needs an admin:\n{excess}"
     );
     Err(Failure::new(ErrorCode::PermissionDenied, text))
 }
@@ -132,7 +133,8 @@ fn check_removals(
 ) -> Result<(), Failure> {
     let stack = stored.stack.as_str();
     let mut missing: Chosen<'_> = stored.displaced.iter().map(|(key, id)| (key, *id)).collect();
-    // After a change, a value that is stored now may have been missing when the files were read.
+    // Trust the stored values only if they are unchanged since the client read the files. Otherwise
+    // a value that is stored now may have been missing then.
     if taken.revision == stored.meta.version.0 {
         missing.retain(|key, _| !stored.values.contains_key(*key));
     }
@@ -141,7 +143,7 @@ fn check_removals(
     for key in filled.chain(taken.values.iter().chain(&taken.used).map(|(key, _)| key)) {
         missing.remove(key);
     }
-    // The variables of an env file go only into `environment`.
+    // Check the variables of env files separately, because they are used only in `environment`.
     let cases: BTreeSet<_> = missing.iter().map(|(key, id)| (!key.file.is_empty(), *id)).collect();
     let excess = cases.into_iter().find_map(|(is_in_env, id)| {
         if is_in_env {
@@ -149,17 +151,20 @@ fn check_removals(
         }
         access::beyond_deployer(state, stack, id, items).or_else(|| {
             let name = with_changed_volumes(state, items)?;
-            Some(format!("service `{name}`: a default may set its backups in an admin's name"))
+            Some(format!(
+                "service `{name}`: a default value may change its backup settings with an admin's \
+                 permissions"
+            ))
         })
     });
     let Some(excess) = excess else { return Ok(()) };
     let names = Vec::from_iter(missing.keys().map(ToString::to_string)).join(", ");
     let file = if missing.keys().all(|key| key.file.is_empty()) { ".env" } else { "FILE" };
     let text = format!(
-        "a deployer has removed an admin's value of {names}, so a default may count, and this \
-         version needs more rights than that deployer has. Give a value in `.env` or with `shoal \
-         env set`, or confirm the removal with `shoal env rm -p {stack} --file {file} NAME`. What \
-         needs an admin:\n{excess}"
+        "a deployer has removed an admin's value of {names}, so a default value may apply. This \
+         version needs more permissions than that deployer has. Set a value in `.env` or with \
+         `shoal env set`, or confirm the removal with `shoal env rm -p {stack} --file {file} \
+         NAME`. What needs an admin:\n{excess}"
     );
     Err(Failure::new(ErrorCode::PermissionDenied, text))
 }
@@ -177,7 +182,8 @@ fn is_only_in_env(items: &[&Item], key: &VariableKey, value: Option<&Redacted<St
         && !elsewhere.any(|(_, piece)| piece.text.0.contains(value.0.as_str()))
 }
 
-/// The values that the leader itself has put into the version's secrets.
+/// Returns the deployer-set variables whose values the leader itself has inserted into the
+/// version's secrets.
 fn in_due_secrets<'a>(stored: &StackVariables, taken: &'a TakenVariables) -> Chosen<'a> {
     let due = taken.secrets.iter().filter(|(name, pieces)| {
         stored.due_secrets.contains(*name) && stored.secrets.get(*name) == Some(*pieces)
@@ -194,7 +200,9 @@ fn changed_backups(state: &State, items: &[&Item], chosen: &Chosen<'_>) -> Optio
     let (key, _) =
         of_backups.flat_map(Filling::variables).find(|(key, _)| chosen.contains_key(*key))?;
     let name = with_changed_volumes(state, items)?;
-    Some(format!("service `{name}`: {key} would set its backups in an admin's name"))
+    Some(format!(
+        "service `{name}`: {key} would change its backup settings with an admin's permissions"
+    ))
 }
 
 /// Returns the name of a service whose volume settings these `items` change.

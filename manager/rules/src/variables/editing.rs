@@ -16,7 +16,7 @@ const NAMES_PER_EDIT_MAX: usize = 500;
 /// of another one by chance.
 const COPIED_BYTES_MIN: usize = 8;
 
-/// The write for an edit, and what the user should know about it.
+/// Returns the write for an edit, and notes for the user.
 pub fn decide(
     state: &State,
     edit: &VariableEdit,
@@ -145,7 +145,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Returns whether the variable was there.
+    /// Removes a variable, and returns whether it existed.
     fn remove(&mut self, key: &VariableKey) -> bool {
         if self.draft.values.remove(key).is_none() {
             // An admin confirms a deployer's removal by repeating it.
@@ -179,7 +179,8 @@ impl Editor<'_> {
         if !keys.iter().any(is_used) {
             let file = self.draft.files.first().map(|it| format!(", or if you add `--file {it}`"));
             self.notes.push(format!(
-                "no service has a stored `{name}` so far: one gets it if the Compose file has `${{{name}}}`{}",
+                "no service uses the stored variable `{name}` yet: a service receives it if the \
+                 Compose file contains `${{{name}}}`{}",
                 file.unwrap_or_default()
             ));
         }
@@ -203,7 +204,7 @@ fn check(name: &str, value: &str) -> Result<(), Failure> {
     let fits = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
     if name.is_empty() || !name.chars().all(fits) {
         return Err(Failure::invalid(
-            "the name of a variable has letters, digits, `_`, `.` and `-`",
+            "a variable name may contain only letters, digits, `_`, `.` and `-`",
         ));
     }
     if value.len() > VARIABLE_BYTES_MAX || value.contains('\0') {

@@ -22,7 +22,7 @@ const SEARCH_BYTES: usize = 8 << 10;
 
 type Values<'a> = BTreeMap<&'a VariableKey, &'a TextPiece>;
 
-/// What a service that uses a new value shows about whether that value is now in effect. A later
+/// How strongly a service that uses a new value indicates that the value is now in effect. A later
 /// variant outweighs an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Evidence {
@@ -58,7 +58,8 @@ pub fn keep(
     let mut keeper = Keeper::new(fillings.iter());
     let mut used = Vec::new();
     for filling in &mut fillings {
-        // A stored image name is used again only when the files are next deployed.
+        // Mark variables that name images as not stored: their stored values are used again only
+        // when the files are next deployed.
         for piece in &mut filling.pieces {
             piece.is_stored &= piece.variable.as_ref().is_none_or(|it| !keeper.images.contains(it));
         }
@@ -109,8 +110,8 @@ pub(crate) fn with_values_in_force(
         }
     }
     strongest.retain(|_, said| matches!(said, Some(Evidence::Suggests | Evidence::Proves)));
-    // That a database loads a whole shared env file is no evidence about the individual variables
-    // in it.
+    // Leave out the variables of env files. A database may load a whole shared env file, which is
+    // no evidence about the individual variables in it.
     own.retain(|key, _| key.file.is_empty() && strongest.contains_key(key));
     let before = stack.earlier.iter().rfind(|version| has_succeeded(version));
     let fillings = before.and_then(|before| record::fillings(state, before)).unwrap_or_default();
@@ -159,7 +160,7 @@ fn has_succeeded(version: &StackVersion) -> bool {
     version.state == DeploymentState::Completed && !version.is_rolled_back
 }
 
-/// The values of a version that each service has now.
+/// Returns, for each service, the values from `version` that its spec still contains.
 fn held_values<'a>(
     state: &'a State,
     stack: &Stack,
@@ -270,8 +271,8 @@ impl Keeper {
         let mut warnings = Vec::new();
         warnings.extend((!kept.is_empty()).then(|| {
             format!(
-                "the services keep their present values of {kept}. `--restore-secrets` brings \
-                 back those of the earlier version"
+                "the services keep their current values of {kept}. Use `--restore-secrets` to \
+                 restore the values of the earlier version"
             )
         }));
         warnings.extend((!lost.is_empty()).then(|| {
@@ -424,7 +425,8 @@ fn put_into_words(words: &mut Vec<String>, today: &[String], old: &Filling, new:
     true
 }
 
-/// The resolved file no longer matches what is deployed, so it is replaced by the template.
+/// Drops the resolved Compose file if the version also has its template, because the resolved file
+/// no longer matches what is deployed.
 fn drop_old_values_from_file(items: &mut Vec<Item>) {
     if items.iter().any(|item| matches!(item.content, Content::Template(_))) {
         items.retain(|item| !matches!(item.content, Content::File(_)));
@@ -462,7 +464,7 @@ mod tests {
             ("db \"|old|\"", "it's", "other", "db,it's"),
             ("db |old", "-p 'a b'", "db,-p,a b", "db,-p,a b"),
             ("db |old", "a b", "db,-v,a b", "db,a b"),
-            // Nothing says whether this is one word or two.
+            // It is ambiguous whether the new value is one word or two, so the old command is kept.
             ("db |old", "a b", "other", "db,old"),
         ] {
             let (old, new) =
@@ -502,7 +504,7 @@ mod tests {
         assert_eq!(with_other_value(&today, "pg://old@other"), None);
     }
 
-    /// Every second part of `text` is the value of a variable.
+    /// Builds an interpolation from `text`, in which every second part is the value of a variable.
     fn filling(path: &str, text: &str) -> Filling {
         let pieces = text.split('|').enumerate().map(|(index, text)| TextPiece {
             text: Redacted(text.to_owned()),

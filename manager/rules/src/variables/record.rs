@@ -78,8 +78,8 @@ pub(super) fn check_size(stack: &str, bytes: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "the variables of stack `{stack}` would have more than {} KiB: remove some with \
-         `shoal env rm`, or give a large value to a secret as its `file`",
+        "the variables of stack `{stack}` would exceed {} KiB: remove some with `shoal env rm`, \
+         or move a large value into the `file` of a secret",
         VARIABLES_BYTES_MAX >> 10
     );
     Err(Failure::new(ErrorCode::ResourceExhausted, text))

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 pub fn check_level(state: &State, items: &[Item]) -> Result<(), Failure> {
     if state.feature_level() < level::V0_3 && items.iter().any(Item::is_about_variables) {
         return Err(Failure::precondition(
-            "the cluster stores variables once all nodes are upgraded: leave out `Variables`",
+            "the cluster can't store variables until all nodes are upgraded: omit `Variables`",
         ));
     }
     Ok(())
@@ -96,7 +96,8 @@ pub fn write(
     for item in items {
         let Content::Secret(secret) = &item.content else { continue };
         let name = &secret.spec.name;
-        // Data that was set meanwhile waits for the next deployment.
+        // Skip a secret whose data was changed in the meantime. That data stays pending until the
+        // next deployment.
         if is_overtaken && draft.due_secrets.contains(name) {
             continue;
         }
@@ -106,11 +107,12 @@ pub fn write(
                 draft.secrets.remove(name);
                 draft.secrets.extend(taken.secrets.get(name).map(|it| (name.clone(), it.clone())));
             }
-            // The item was staged, so `add_due_data` has not seen it.
+            // The secret was uploaded as a staged part, so `add_due_data` could not fill in its
+            // data.
             (SecretKind::Secret, SecretData::Unknown) if draft.due_secrets.contains(name) => {
                 return Err(Failure::precondition(format!(
-                    "secret `{name}` is to get new data, which the cluster can't add to a stack of \
-                     this size: give its variables in the environment for this one deployment"
+                    "secret `{name}` needs new data, but the stack is too large for the cluster \
+                     to add it: set the secret's variables in the environment for this deployment"
                 )));
             }
             _ => {}
@@ -127,7 +129,8 @@ fn conflicts(stored: Option<&StackVariables>, taken: &TakenVariables, setter: Se
         Setter::Admin => stored.is_some_and(|stored| taken.revision < stored.admins_revision),
         Setter::Deployer(_) => taken.revision != stored.map_or(0, |stored| stored.meta.version.0),
     };
-    // A version that overwrites nothing is treated as if it came before the other change.
+    // There is no conflict if the version overwrites nothing: it is treated as if it came before
+    // the other change.
     let has_due = stored.is_some_and(|stored| !stored.due_secrets.is_empty());
     has_missed && (has_due || !taken.values.is_empty() || !taken.removed.is_empty())
 }
@@ -157,9 +160,9 @@ fn check_blanks(
         let mut old = own.spec.task.container.env.iter().filter_map(|line| line.split_once('='));
         if let Some((name, _)) = old.find(|(name, value)| !value.is_empty() && is_erased(name)) {
             return Err(Failure::precondition(format!(
-                "`{name}` of service `{}` has a value and would have none, because these variables \
-                 are not set: {}. Deploy once from the directory that has the `.env`, or use \
-                 `shoal env set -p {stack} NAME=VALUE`",
+                "`{name}` of service `{}` would lose its value, because these variables are not \
+                 set: {}. Deploy once from the directory that has the `.env`, or use `shoal env \
+                 set -p {stack} NAME=VALUE`",
                 spec.name,
                 taken.blank.join(", ")
             )));

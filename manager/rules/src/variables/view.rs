@@ -93,9 +93,10 @@ fn doubt_after_failure(state: &State, stored: &StackVariables, all: &mut [Variab
     }
 }
 
-/// The state of each value, in their order.
+/// Returns the state of each stored value, in the order of `stored.values`.
 fn states(stored: &StackVariables, current: &[&Filling]) -> Vec<VariableState> {
-    // After a rollback, some services may have a value that others lack.
+    // Check every use of a value, because after a rollback some services may have it while others
+    // don't.
     let mut is_everywhere = BTreeMap::<&VariableKey, bool>::new();
     for (key, piece) in current.iter().flat_map(|it| it.variables()) {
         let is_same = stored.values.get(key).and_then(Option::as_ref) == Some(&piece.text);

@@ -1,4 +1,4 @@
-//! Autoscaling and following a tag, beside a user who changes the same service.
+//! Tests autoscaling and automatic image updates, while a user changes the same service.
 
 use super::{ID, World, spec};
 use crate::automation::{self, Sources};
@@ -33,10 +33,10 @@ use shoal_transport::{RpcStream, StreamError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the one worker and the registry say.
+/// The responses of the fake worker and the fake registry.
 #[derive(Default)]
 struct Answers {
-    /// The use of each task. `None`: the node is silent.
+    /// The CPU usage of each task. `None` if the node is unreachable.
     milli_cpus: Option<u64>,
     /// When the period of the samples began.
     began_ms_ago: u64,
@@ -51,7 +51,8 @@ struct Answers {
 struct Scripted(Mutex<Answers>);
 
 impl OwnNode for Scripted {
-    /// Also reports each task twice, and one that is not the node's.
+    /// Reports the task loads. It also reports each task twice, and adds a task that is not on this
+    /// node.
     fn serve(&self, _: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
         let milli_cpus = self.0.lock().milli_cpus;
         let began_ms_ago = self.0.lock().began_ms_ago;
@@ -212,7 +213,7 @@ async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbac
     assert_eq!((&scaled.history, &scaled.update_status), (&read.history, &read.update_status));
     assert_note(scaled.automation.scaling, false, "from 2 to 4: CPU is at 100%");
 
-    // This user has read the service before it was scaled.
+    // Update the service with a version that was read before it was autoscaled.
     let version = read.meta.version;
     let spec = Box::new(second);
     setup
@@ -240,7 +241,8 @@ async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbac
 async fn a_sample_that_reaches_back_into_the_warm_up_does_not_count() {
     let setup = Setup::new(autoscaled(2, 10)).await;
     setup.run_tasks(2).await;
-    // The tasks have served for an hour, of which 30 s were their warm-up.
+    // The tasks have served for an hour, and the first 30 s were their warm-up. So a sample that
+    // began 3,580 s ago must be ignored.
     let early = setup
         .after(200, |answers| (answers.milli_cpus, answers.began_ms_ago) = (Some(1_000), 3_580_000))
         .await;
@@ -255,7 +257,7 @@ async fn a_new_leader_keeps_the_count_for_the_whole_delay_and_silence_keeps_it_f
     setup.run_tasks(4).await;
     let silent = setup.after(1_000, |_| {}).await;
     assert_eq!(replicas(&silent), 4);
-    assert_note(silent.automation.scaling, true, "no task that serves is measured");
+    assert_note(silent.automation.scaling, true, "no metrics are available from any serving task");
     assert_eq!(setup.after(1_000, |_| {}).await.meta.version, silent.meta.version);
     assert_note(
         setup.after(200, |it| it.milli_cpus = Some(0)).await.automation.scaling,
@@ -329,9 +331,9 @@ async fn what_can_not_be_scaled_or_followed_is_refused() {
     untagged.task.container.image = format!("web@{}", digest('a'));
     let job = Some(Job { max_concurrent: 1 });
     for (spec, refusal) in [
-        (mounting(volume("db", None), false), Some("`/data` holds data")),
-        (mounting(volume("db", Some("true")), false), Some("`/data` holds data")),
-        (mounting(bind(), false), Some("`/data` holds data")),
+        (mounting(volume("db", None), false), Some("`/data` stores data")),
+        (mounting(volume("db", Some("true")), false), Some("`/data` stores data")),
+        (mounting(bind(), false), Some("`/data` stores data")),
         (mounting(volume("db", Some("many-writers")), false), None),
         (mounting(volume("", None), false), None),
         (mounting(bind(), true), None),
@@ -343,7 +345,7 @@ async fn what_can_not_be_scaled_or_followed_is_refused() {
         (with(|it| it.warm_up_ms = Some(u64::MAX)), Some("at most a day")),
         (ServiceSpec { mode: ServiceMode::Global, ..autoscaled(1, 3) }, Some("is global")),
         (ServiceSpec { job, ..following("web", 'a') }, Some("run the job again")),
-        (untagged, Some("no tag to follow")),
+        (untagged, Some("no tag to check")),
     ] {
         let message = World::new().create(spec).await.err().map(|err| err.message);
         let fits = refusal.map_or(message.is_none(), |refusal| {
@@ -369,13 +371,13 @@ async fn a_tag_is_followed_but_never_to_a_digest_that_was_rolled_back() {
     setup.complete_update().await;
     assert_eq!(runs_after('b').await, 'a');
     assert_note(setup.service().automation.following, false, "was rolled back");
-    // A tag may go back and forth.
+    // A tag that returns to an earlier image is followed, and doesn't count as a rollback.
     for letter in ['c', 'a', 'c'] {
         assert_eq!(runs_after(letter).await, letter);
         setup.complete_update().await;
     }
     assert_eq!(runs_after('b').await, 'c');
-    // To pin an earlier digest is a rollback too.
+    // Pinning an earlier digest counts as a rollback too, so the newer image is not deployed again.
     setup.world.update(following("reg.test/web", 'a'), false).await.unwrap();
     setup.complete_update().await;
     assert_eq!(runs_after('c').await, 'a');
@@ -403,7 +405,7 @@ async fn a_registry_that_is_down_a_outsiders_image_or_another_platform_changes_n
         let well = Answers { tag: Some('b'), architecture: "amd64", ..Answers::default() };
         let updated = setup.after(15, |it| *it = well).await;
         assert_eq!(updated.spec.task.placement.platforms, [platform("x86_64")]);
-        assert_note(updated.automation.following, false, "the tag has moved");
+        assert_note(updated.automation.following, false, "the tag points to a new image");
     }
 }
 

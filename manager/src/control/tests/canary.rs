@@ -1,4 +1,4 @@
-//! Which canaries are refused, and what a service with one refuses.
+//! Tests which canaries are rejected, and which changes are rejected while a service has a canary.
 
 use super::{ID, World, spec, unknown};
 use crate::testing::Applied;
@@ -113,7 +113,8 @@ async fn only_a_promotion_carries_the_version_of_a_canary_to_all_tasks() {
     steer(Steering::Pause).await.unwrap();
     assert_refused(steer(Steering::Resume).await, "has a canary");
     assert_refused(world.update(shop(3), false).await, "has a canary");
-    // The spec before the scaling is the canary's.
+    // A rollback is rejected too, because the previous spec, from before the scaling, is the
+    // canary's.
     assert_refused(world.update(scaled, true).await, "has a canary");
     assert_eq!(world.service().await.service.canary().map(|it| it.percent), Some(20));
     world.consensus.fail_next(unknown(), Applied::Yes);

@@ -1,4 +1,4 @@
-//! When a service that 0.1.0 has stored takes on the defaults of a route.
+//! Tests when a service stored by 0.1.0 starts to use the defaults for services with a route.
 
 use super::{World, spec};
 use shoal_model::cluster::level;

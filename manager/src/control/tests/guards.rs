@@ -31,7 +31,8 @@ async fn a_node_with_the_data_of_a_replica_is_drained_only_by_force() {
     assert!(forced.warnings[0].contains("its tasks stop until"), "{forced:?}");
     assert_eq!(world.ask(ListHeldVolumes(HOLDER)).await.unwrap()[0].id, VOLUME);
 
-    // The slot stays bound, but no task needs the data any more.
+    // Remove the service's mount. The slot stays bound to the volume, but no task needs the data,
+    // so a drain gets no warning.
     world.update(spec("db"), false).await.unwrap();
     assert_eq!(review(&world, PlannedChange::Drain(HOLDER), false).await, Review::default());
 }
@@ -53,7 +54,7 @@ async fn a_machine_stays_while_it_has_a_volume_or_its_last_copy() {
     assert_refused(&world, removal(HOLDER), "in the volumes `data`").await;
     assert_eq!(review(&world, removal(STANDBY), false).await, Review::default());
     let world = with_database(NodeState::Down).await;
-    assert_refused(&world, removal(STANDBY), "may be all that is left").await;
+    assert_refused(&world, removal(STANDBY), "may be its only remaining data").await;
     let world = World::new();
     create(&world, Object::Node(Box::new(testing::ready_node(HOLDER)))).await;
     assert_refused(&world, removal(HOLDER), "it is the last node").await;
@@ -115,7 +116,7 @@ async fn keep_is_not_called_safe_on_shared_storage() {
         }
         let warnings = world.ask(ReviewService { spec, rollback: false }).await.unwrap().concat();
         assert!(warnings.contains("`--on-partition stop`"), "{warnings}");
-        assert_eq!(warnings.contains("`keep` is safe"), is_safe, "{warnings}");
+        assert_eq!(warnings.contains("keep` is safe"), is_safe, "{warnings}");
     }
 }
 

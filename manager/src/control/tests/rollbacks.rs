@@ -1,4 +1,4 @@
-//! Where a user's rollback leads after scaling.
+//! Tests which version a user's rollback restores after the service was scaled.
 
 use super::{ID, World, spec};
 use shoal_model::cluster::level;

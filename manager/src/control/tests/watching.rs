@@ -14,7 +14,7 @@ fn watch(world: &World, start: WatchStart) -> Events {
     world.api.watch(WatchRequest { kinds: [WatchKind::Service].into(), service_id: None, start })
 }
 
-/// The events up to the next position.
+/// Collects the watch's events up to its next position.
 async fn round(events: &mut Events) -> (String, Version) {
     let mut words = Vec::new();
     loop {
@@ -49,7 +49,8 @@ async fn a_watch_follows_changes_and_resumes_unless_its_position_is_too_old_or_a
     let resume = |position| watch(&world, WatchStart::After(position));
     assert_eq!(round(&mut resume(position)).await.0, "removed new");
 
-    // A manager that has loaded a snapshot does not know what was removed before.
+    // After loading a Raft snapshot, a manager doesn't know which objects were removed earlier, so
+    // the watch is reset.
     world.store.install((*world.store.view()).clone());
     assert_eq!(round(&mut resume(position)).await.0, "reset removed new");
     let ahead = resume(Version(1_000)).next().await.unwrap();

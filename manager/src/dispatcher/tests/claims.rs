@@ -1,4 +1,4 @@
-//! Nodes that lie, flood, or are merely unusual.
+//! Tests with nodes that send false data, flood the manager, or are merely unusual.
 
 use super::{Fixture, NODE, SERVICE, heartbeat, next, task};
 use crate::dispatcher::writer::{Report, Writer};
@@ -45,7 +45,8 @@ fn addresses(count: u32) -> Vec<IpAddr> {
     (0..count).map(|number| Ipv4Addr::from_bits(0xc600_0000 + number).into()).collect()
 }
 
-/// Keeps the sessions alive for longer than it takes to look at a description again.
+/// Sends heartbeats on the sessions for long enough that the dispatcher checks the nodes'
+/// descriptions again.
 async fn live(streams: &mut [&mut RpcStream]) {
     for sequence in 0..6 {
         for stream in &mut *streams {

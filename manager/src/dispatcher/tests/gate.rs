@@ -127,7 +127,7 @@ impl Setup {
         Self::with(mode, TaskState::Running, OnPartition::Keep).await
     }
 
-    /// With a task in that state.
+    /// Creates the setup with its task in `state`.
     async fn with(mode: EndpointMode, state: TaskState, on_partition: OnPartition) -> Self {
         let fixture = Fixture::new(2).await;
         fixture
@@ -195,7 +195,8 @@ impl Setup {
         self.fixture.propose(vec![action]).await;
     }
 
-    /// Waits until [`NODE`] counts as lost, or does so no more; the other node lives meanwhile.
+    /// Waits until [`NODE`] counts as lost, or, if `lost` is false, until it stops counting as
+    /// lost. The other node keeps sending heartbeats meanwhile.
     async fn until_lost(&mut self, lost: bool) {
         let mut changes = self.fixture.store.watch();
         let mut beats = tokio::time::interval(SOON);
@@ -280,7 +281,7 @@ struct Feed {
 }
 
 impl Feed {
-    /// Takes the next update.
+    /// Receives the next update from the feed.
     async fn update(&mut self) {
         loop {
             let message = self.stream.recv::<NetFeedMessage>().await.unwrap().unwrap();
@@ -304,7 +305,7 @@ impl Feed {
     }
 }
 
-/// The first word about the task in a session.
+/// Returns the first desired state that the session receives for the task.
 async fn told_first(session: &mut RpcStream) -> TaskState {
     loop {
         if let Some(desired) = desired_of(&next(session).await) {
@@ -345,7 +346,8 @@ async fn a_task_is_told_to_stop_once_every_node_has_taken_it_out() {
 async fn a_removal_is_held_too_and_the_wait_ends_with_the_leases() {
     let mut setup = Setup::new(EndpointMode::Vip).await;
     let _near = setup.feed(NODE).await;
-    // Within the first moments of a term leases of the leader before count too.
+    // Let the start of the term pass, because during it the gate also waits for leases that the
+    // previous leader granted.
     assert_eq!(setup.told_within(Duration::from_secs(1)).await, None);
     let begun = Instant::now();
     setup.want(TaskState::Remove).await;
@@ -358,7 +360,7 @@ async fn a_removal_is_held_too_and_the_wait_ends_with_the_leases() {
 async fn nobody_waits_for_a_node_whose_lease_is_over() {
     let mut setup = Setup::new(EndpointMode::Vip).await;
     let mut near = setup.feed(NODE).await;
-    // The other node falls silent.
+    // The other node stops sending heartbeats.
     let mut silent = std::mem::replace(&mut setup.other, silence());
     let begun = Instant::now();
     while begun.elapsed() < LEASE + SOON {
@@ -422,7 +424,8 @@ async fn a_task_drains_also_if_its_node_has_just_come_back() {
         assert_eq!(told_first(&mut setup.session).await, TaskState::Running);
         setup.until_lost(false).await;
         setup.want(TaskState::Shutdown).await;
-        // The first heartbeat after the return brings all assignments once more.
+        // After the node has reconnected, its first heartbeat makes the manager send all
+        // assignments again.
         assert_eq!(setup.told_within(SOON).await, Some(TaskState::Ready));
         assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
     }
@@ -465,7 +468,8 @@ async fn what_was_replaced_on_a_lost_node_never_hears_that_it_is_to_run() {
     setup.session = silence();
     setup.until_lost(true).await;
     setup.want(TaskState::Shutdown).await;
-    // Its connection breaks again right after: the node may not have heard the first words.
+    // The node reconnects, and its connection breaks again immediately. It may have missed the stop
+    // request, so the next session must repeat it.
     let mut first = setup.fixture.connect_and_greet(NODE).await;
     assert_eq!(told_first(&mut first).await, TaskState::Shutdown);
     drop(first);
@@ -477,7 +481,7 @@ async fn what_was_replaced_on_a_lost_node_never_hears_that_it_is_to_run() {
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_does_not_hold_a_task_that_was_replaced() {
     let setup = Setup::new(EndpointMode::Vip).await;
-    // The stored task stands for the replacement of the one that the gate is asked about.
+    // Ask the gate about an old task. The task in the store plays the part of its replacement.
     let is_held = |on_partition, skips_draining| {
         let state = setup.fixture.store.view();
         let old = Task {
@@ -555,7 +559,7 @@ async fn a_new_leader_starts_the_wait_over() {
     hello(&mut setup.other, OTHER).await;
     assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
     let waited = begun.elapsed();
-    // The leader before may have gone on renewing leases for 700 ms.
+    // The previous leader may have continued to renew leases for 700 ms.
     let whole = LEASE + Duration::from_millis(700);
     assert!(waited >= whole - SOON, "a whole wait again, not {waited:?}");
     assert!(waited < whole + SOON, "{waited:?}");

@@ -1,4 +1,4 @@
-//! Heartbeats beside the session.
+//! Tests of lease renewals that a node requests outside its session's stream.
 
 use super::{Fixture, NODE, heartbeat, hello, next};
 use shoal_model::messages::session::{LeaseProlonged, ManagerMessage, ProlongLease};
@@ -34,7 +34,7 @@ async fn a_node_gets_no_lease_while_the_outcome_that_it_is_down_waits_for_its_co
     fixture.wait_for_state(NODE, NodeState::Ready).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let stall = fixture.consensus.disk.lock().await;
-    // A slow disk alone costs no lease.
+    // A stalled disk alone must not cost the node its lease: this heartbeat is still answered.
     heartbeat(&mut stream, 1).await;
 
     tokio::time::sleep(fixture.store.view().heartbeats().down_limit * 2).await;

@@ -45,6 +45,6 @@ pub(super) fn words(err: &Error) -> String {
     match err {
         Error::Api(Problem { detail: Some(detail), .. }) => format!("the CA says: {detail}"),
         Error::Api(problem) => format!("the CA says: {problem}"),
-        _ => format!("the CA does not answer properly: {}", error::chain(err)),
+        _ => format!("the CA does not respond correctly: {}", error::chain(err)),
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's loop: it follows routes and secrets, and starts the work that is due.
+//! The leader's certificate loop: it watches routes and secrets, and starts the work that is due.
 
 use super::order::Attempt;
 use super::{objects, plan};
@@ -30,11 +30,11 @@ enum Work {
     Advice,
 }
 
-/// What a change of the store makes out of date.
+/// The part of the controller's cached state that a change of the store invalidates.
 enum Outdated {
     Hosts,
     OwnCertificates,
-    /// Only the times at which work is due.
+    /// Only the times at which work is due must be recomputed.
     Schedule,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct CertificateController {
     context: Context,
     /// The hosts that need a certificate; `None` after a change of routes.
     hosts: Option<BTreeSet<String>>,
-    /// The certificates in secrets; `None` after a change of one.
+    /// The cached certificates from secrets; `None` after one of those secrets has changed.
     own: Option<Vec<Site>>,
     /// Each attempt returns its kind of work, and the pause before the next attempt of that kind.
     attempts: Jobs<CertificateId, (Work, Duration)>,
@@ -89,7 +89,7 @@ impl Reconciler for CertificateController {
         });
         let own = self.own.get_or_insert_with(|| plan::own_certificates(state));
         let mut pass = objects::align(state, hosts, own, now.wall, ids).unwrap_or_else(|err| {
-            warn!(err = &err as &dyn std::error::Error, "failed to make a certificate");
+            warn!(err = &err as &dyn std::error::Error, "failed to create a certificate");
             Pass::default()
         });
         if pass.actions.is_empty() {
@@ -102,7 +102,7 @@ impl Reconciler for CertificateController {
     }
 }
 
-/// `None` if the change does not concern certificates.
+/// Returns what the change invalidates, or `None` if it does not concern certificates.
 fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
     let is_offered =
         |entity: &Entity| matches!(entity, Entity::Secret(secret) if plan::is_offered(secret));

@@ -36,7 +36,7 @@ pub(super) enum ProofRecord {
     Wildcard,
 }
 
-/// The record of a challenge was not written.
+/// The error when the TXT record of a challenge could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to write the TXT record `{record}`: {why}")]
 pub(super) struct RecordError {
@@ -51,8 +51,8 @@ enum Cause {
     #[error(transparent)]
     HookSecret(#[from] AccessError),
     #[error(
-        "it would stop `{name}` from resolving, because that name relies on `{wildcard}`, a CNAME that points outside the \
-         provider's zones: give `{name}` a record of its own"
+        "the record would stop `{name}` from resolving, because that name relies on `{wildcard}`, \
+         a CNAME that points outside the provider's zones: give `{name}` a record of its own"
     )]
     ForeignWildcard { name: String, wildcard: String },
     #[error("{reason}")]
@@ -61,12 +61,12 @@ enum Cause {
     HookUnreachable { cause: String },
     #[error("{}", chain(.0))]
     HookRefused(shoal_http::RequestError),
-    #[error("the hook does not answer")]
+    #[error("the hook does not respond")]
     HookSilent,
 }
 
 impl RecordError {
-    /// The least time before the next attempt.
+    /// Returns the minimum delay before the next attempt.
     pub(super) fn retry_after(&self) -> Duration {
         if let Cause::Provider(err) = &self.why { err.retry_after() } else { Duration::ZERO }
     }
@@ -81,7 +81,8 @@ impl Proof<'_> {
         format!("_acme-challenge.{}", self.domain())
     }
 
-    /// Only a hook is called with `client`.
+    /// Adds or removes the TXT value at the provider. `client` is used only if the provider is a
+    /// hook.
     pub(super) async fn apply(
         self,
         provider: &DnsProvider,
@@ -97,7 +98,8 @@ impl Proof<'_> {
         done.map_err(|why| RecordError { record: self.record(), why })
     }
 
-    /// The CA follows CNAMEs, so the record belongs at the end of the chain.
+    /// Changes the record at the DNS provider. The CA follows CNAMEs, so the record belongs at the
+    /// end of the CNAME chain.
     async fn write(self, provider: &DnsProvider, context: &Context) -> Result<ProofRecord, Cause> {
         let dns = context.providers.dns_at(provider, &context.store.view(), &context.clock)?;
         let (zone, name) = dns.follow_aliases(&self.record()).await?;
@@ -108,8 +110,8 @@ impl Proof<'_> {
             return Ok(ProofRecord::Own);
         };
         if !self.adds {
-            // The host may have got records of its own in the meantime, so the value may be at both
-            // places.
+            // Remove the value from both `_acme-challenge` and the wildcard. It may be in both
+            // places if the host has gained records of its own in the meantime.
             self.edit(&dns, &zone, &name).await?;
             return match self.edit_at_end(&dns, &wildcard).await {
                 Ok(()) | Err(ProviderError::NoZone { .. }) => Ok(ProofRecord::Own),

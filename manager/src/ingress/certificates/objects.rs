@@ -14,10 +14,11 @@ use shoal_store::State;
 use shoal_transport::ca::site::{self, Site, SiteError};
 use std::collections::BTreeSet;
 
-/// Maximum writes of one pass. It bounds both the entry and the time for making keys.
+/// The maximum number of writes in one pass. It bounds both the size of the log entry and the time
+/// spent generating keys.
 const WRITES_MAX: usize = 50;
 
-/// The writes that bring the objects in line with `hosts`.
+/// Returns the writes that reconcile the certificate objects with `hosts`.
 pub(super) fn align(
     state: &State,
     hosts: &BTreeSet<String>,
@@ -61,7 +62,8 @@ pub(super) fn align(
             }
             let Some(root) = &issuers.local_root else { continue };
             next.issued = Some(site::issue_local(root, host, now)?);
-            // No client checks the local CA's revocations.
+            // Don't revoke the exposed certificates, because no client checks the local CA's
+            // revocations.
             next.exposed.clear();
         }
         pass.actions.push(write(next));
@@ -74,8 +76,8 @@ pub(super) fn align(
     Ok(pass)
 }
 
-/// The source of a host's certificates, and the certificate that a secret or a wildcard has ready
-/// for it.
+/// Returns the source of a host's certificates, and the certificate that is already available from
+/// a secret or a wildcard, if any.
 fn supply(
     state: &State,
     hosts: &BTreeSet<String>,
@@ -139,8 +141,8 @@ fn with_source(
     }
 }
 
-/// Keeps what the CA has issued or refused, so that repeatedly removing and deploying a stack
-/// places no new orders.
+/// Handles a certificate that no route needs. The record of what the CA has issued or refused is
+/// kept, so that repeatedly removing and deploying a stack places no new orders.
 fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
     let ordered = certificate

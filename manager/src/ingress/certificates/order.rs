@@ -33,7 +33,8 @@ use tracing::{debug, info, warn};
 
 /// How long ingress nodes may take to acknowledge a challenge.
 const ACKNOWLEDGE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A CA that takes longer is asked again in a later attempt.
+/// The policy for polling the CA. If the CA takes longer than the timeout, a later attempt polls it
+/// again.
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(90));
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 const FAILED_REVOCATION_PAUSE: Duration = Duration::from_secs(30);
@@ -46,7 +47,7 @@ pub(super) struct Attempt {
     certificate: Certificate,
     settings: AcmeSettings,
     web: Web,
-    /// Held while the account is made, so that the cluster has only one.
+    /// Held while the ACME account is created, so that the cluster has only one account.
     registration: Arc<Mutex<()>>,
 }
 
@@ -116,8 +117,8 @@ impl Attempt {
     /// before the next revocation.
     pub(super) async fn revoke(mut self) -> Duration {
         let Some(leaf) = self.certificate.revocable().cloned() else { return STORE_PAUSE };
-        // No client must get a certificate that is revoked, and other hosts may have had copies of
-        // it.
+        // First wait until the ingress nodes have the newest version of every certificate. Other
+        // hosts may have had copies of this one, and no client may be served a revoked certificate.
         let state = self.context.store.view();
         let newest = state.certificates().map(|stored| stored.meta.version).max();
         let newest = newest.unwrap_or(self.certificate.meta.version);
@@ -132,7 +133,7 @@ impl Attempt {
             Err(Error::Api(problem)) if is_kind(&problem, "alreadyRevoked") => {}
             Err(err) if is_final(&err) || matches!(err, Error::Str(_)) => {
                 is_refused = true;
-                warn!(name, quote = words(&err), "the CA does not revoke an exposed certificate");
+                warn!(name, quote = words(&err), "the CA did not revoke an exposed certificate");
             }
             Err(_) => return FAILED_REVOCATION_PAUSE,
         }
@@ -157,8 +158,9 @@ impl Attempt {
         }
         if self.certificate.name.starts_with("*.") && self.dns().is_none() {
             return Err(Setback::Passing(
-                "a wildcard needs access to DNS: set it with `shoal cert config --dns-cloudflare`, \
-                 `--dns-hetzner`, `--dns-server` or `--dns-hook`, or give a certificate in a secret"
+                "a wildcard certificate needs access to DNS: set it with `shoal cert config \
+                 --dns-cloudflare`, `--dns-hetzner`, `--dns-server` or `--dns-hook`, or provide a \
+                 certificate in a secret"
                     .to_owned(),
             ));
         }
@@ -191,7 +193,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Makes a new order. The inner error is the CA's.
+    /// Creates a new ACME order. The inner error is the one that the CA returned.
     async fn place(
         &mut self,
         account: &Account,
@@ -262,7 +264,7 @@ impl Attempt {
         Ok(site.issued)
     }
 
-    /// Publishes the challenge, and tells the CA once it can be seen.
+    /// Publishes the challenge, and notifies the CA once the challenge is visible.
     async fn prove(&mut self, order: &mut instant_acme::Order) -> Result<(), Setback> {
         let mut authorizations = order.authorizations();
         let Some(mut authorization) = authorizations.next().await.transpose()? else {
@@ -304,7 +306,8 @@ impl Attempt {
     async fn publish(&self, dns: &DnsSettings, value: &str) -> Result<(), RecordError> {
         let place = self.edit_record(dns, value, true).await?;
         tokio::time::sleep(dns.wait).await;
-        // The name of a new route may have got its own records during the wait.
+        // If the value was written to a wildcard, write it again, because the host of a new route
+        // may have gained its own records during the wait.
         if place == ProofRecord::Wildcard
             && self.edit_record(dns, value, true).await? == ProofRecord::Own
         {
@@ -370,11 +373,11 @@ impl Attempt {
         if let (Some(Challenge::Dns { value }), Some(dns)) = (challenge, &self.settings.dns)
             && let Err(err) = self.edit_record(dns, value, false).await
         {
-            warn!(%err, "the record of a challenge stays in DNS");
+            warn!(%err, "failed to remove the DNS record of a challenge");
         }
     }
 
-    /// The cluster's account with the CA, which is made if there is none.
+    /// Returns the cluster's account with the CA, and creates it if there is none.
     async fn account(&self) -> Result<Account, Setback> {
         let alone = self.registration.lock().await;
         let state = self.context.fresh_view().await.map_err(|_| Setback::Store)?;

@@ -32,7 +32,7 @@ pub(super) enum Setback {
     Unreachable(String),
     /// A temporary failure. The order, if there is one, is still valid.
     Passing(String),
-    /// The order is lost.
+    /// The order has failed, and can't be continued.
     Refused(String),
 }
 
@@ -86,7 +86,7 @@ pub(super) fn settings_changed_at(state: &State) -> Timestamp {
     secrets.map(|secret| secret.meta.updated_at).fold(issuers.changed_at, Ord::max)
 }
 
-/// When the certificate needs a successor from its source.
+/// Returns when the certificate must be replaced by a new one from its source.
 pub(super) fn due_at(certificate: &Certificate) -> Timestamp {
     let current = certificate.issued.as_ref().filter(|issued| issued.source == certificate.source);
     current.map_or(Timestamp(0), |issued| issued.renew_at)

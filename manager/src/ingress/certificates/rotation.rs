@@ -66,7 +66,7 @@ fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
     warnings.collect()
 }
 
-/// A node that was a manager would get the new keys.
+/// The reasons why a former manager would receive the new keys, which prevent a rotation.
 #[derive(Debug, thiserror::Error)]
 enum FormerManager {
     #[error(
@@ -104,8 +104,8 @@ fn own_certificates(state: &State) -> Vec<String> {
     });
     let warning = |name| {
         format!(
-            "the key in the secret `{name}` is not replaced: get a certificate for a new key, give it to `shoal secret \
-             update {name}`, and have the old one revoked"
+            "the key in the secret `{name}` was not replaced: get a certificate for a new key, \
+             store it with `shoal secret update {name}`, and have the old certificate revoked"
         )
     };
     secrets.collect::<BTreeSet<_>>().into_iter().map(warning).collect()
@@ -120,8 +120,8 @@ async fn rotate_local_root(context: &Context, state: &State) -> Result<Vec<Strin
         let root = site::local_root(cluster.id, context.clock.now());
         let root = root.map_err(|err| Failure::new(ErrorCode::Internal, chain(&err)))?;
         let issuers = Issuers { local_root: Some(root), ..Issuers::clone(issuers) };
-        let warning =
-            "clients must trust the new root from `shoal cert root`, and stop trusting the old one";
+        let warning = "clients must trust the new root certificate from `shoal cert root`, and \
+             stop trusting the old one";
         Ok((vec![issuers_write(issuers)], vec![warning.to_owned()]))
     };
     let warnings = context.propose_decided(state, decide).await?;
@@ -180,7 +180,7 @@ async fn rotate_account(context: &Context, state: &State) -> Result<Vec<String>,
     let web = Web::new(Trust::Authorities(roots(&issuers.settings).unwrap_or_default()));
     let changed =
         tokio::time::timeout(AUTHORITY_WAIT_MAX, Box::pin(change_key(&web, account))).await;
-    let changed = changed.map_err(|_| "the CA does not answer".to_owned());
+    let changed = changed.map_err(|_| "the CA does not respond".to_owned());
     let key = changed.and_then(|key| key.map_err(|err| words(&err))).map_err(|why| {
         let why = printable(&why, ERROR_CHARS_MAX);
         Failure::precondition(format!(

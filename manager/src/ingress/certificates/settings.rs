@@ -18,7 +18,7 @@ const DNS_WAIT_MAX: Duration = Duration::from_secs(1800);
 pub(crate) enum SettingsError {
     #[error("the settings are larger than {SETTINGS_BYTES_MAX} bytes")]
     TooLarge,
-    #[error("the directory `{directory}` is not an https URL")]
+    #[error("the ACME directory `{directory}` is not an https URL")]
     Directory { directory: String },
     #[error("`{email}` is not an email address")]
     Email { email: String },

@@ -114,9 +114,9 @@ impl HttpClient for Web {
 pub(super) enum CheckError {
     #[error("the name has no address in DNS")]
     NoAddress,
-    #[error("the name points to {ip}, where another server answers")]
+    #[error("the name points to {ip}, where another server responds")]
     OtherServer { ip: IpAddr },
-    #[error("the name points to {addresses}, where port 80 does not answer")]
+    #[error("the name points to {addresses}, where port 80 does not respond")]
     Silent { addresses: String },
 }
 

@@ -79,9 +79,9 @@ struct Contact {
     answers: BTreeMap<IpAddr, Answer>,
 }
 
-/// The calls of a provider for one address.
+/// The state of the calls to the provider for one floating IP.
 struct Call {
-    /// What the last call has asked for.
+    /// The node and the provider settings of the last call.
     target: (NodeId, Mover),
     outcome: Option<Result<(), Quote>>,
     /// The nodes for which Hetzner had no server when it last listed them.
@@ -89,7 +89,7 @@ struct Call {
     failures: u32,
     /// No call is made before this time, whatever its target.
     paused_until: Instant,
-    /// When the last call is made again.
+    /// When to repeat the last call.
     repeat_at: Option<Instant>,
 }
 

@@ -26,32 +26,32 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(90);
 const HOOK_PAUSE_MAX: Duration = Duration::from_secs(300);
 const URL_BYTES_MAX: usize = 2_048;
 
-/// Why an address was not assigned. No message holds a token, or the path of a hook.
+/// Why an address was not assigned. No message contains a token, or the path of a hook.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
     #[error(transparent)]
     Access(#[from] AccessError),
     #[error(transparent)]
     Provider(#[from] ProviderError),
-    #[error("the token's project at Hetzner has no such floating IP")]
+    #[error("the token's Hetzner project has no such floating IP")]
     NoAddress,
     #[error(
-        "no server of the token's project at Hetzner has an address of the node: confirm its public \
-         one with `shoal ingress address {node} ADDRESS`"
+        "no server in the token's Hetzner project has an address of this node: confirm the node's \
+         public address with `shoal ingress address {node} ADDRESS`"
     )]
     NoServer { node: String },
-    #[error("Hetzner has accepted the assignment, but names another server")]
+    #[error("Hetzner has accepted the assignment, but reports the floating IP on another server")]
     NotAssigned,
     #[error("the hook can't be reached: {cause}")]
     HookUnreachable { cause: String },
-    #[error("the hook has answered with status {status}")]
+    #[error("the hook responded with status {status}")]
     HookRefused { status: StatusCode, retry_after: Duration },
     #[error("the manager has lost its quorum")]
     NotLeading,
 }
 
 impl CallError {
-    /// The least time before the next call.
+    /// Returns the minimum delay before the next call.
     pub(super) fn retry_after(&self) -> Duration {
         match self {
             Self::Provider(err) => err.retry_after(),
@@ -70,10 +70,12 @@ pub(crate) fn check_mover(state: &State, mover: &Mover) -> Result<(), Failure> {
         Mover::Hook { url, .. } if url.len() > URL_BYTES_MAX || !is_plain_url(url) => Err(
             Failure::invalid("the hook must be an http or https URL without a query or a password"),
         ),
-        // The name is not repeated, because a user may have given the value itself.
+        // The message omits the secret's name, because the user may have passed the secret's value
+        // by mistake.
         Mover::Hook { secret: Some(name), .. } if secret_text(state, name).is_err() => {
             Err(Failure::invalid(
-                "the secret for the hook does not exist: give the name of a secret, which `shoal secret create` makes",
+                "the secret for the hook does not exist: specify the name of a secret (see `shoal \
+                 secret create`)",
             ))
         }
         Mover::Hook { .. } => Ok(()),
@@ -100,7 +102,8 @@ pub(super) struct Outcome {
 }
 
 impl Assignment {
-    /// Returns once the provider says that the address is assigned. It may be repeated.
+    /// Calls the provider, and returns once it reports that the address is assigned. The call is
+    /// safe to repeat.
     pub(super) async fn carry_out(self, context: Context) -> Outcome {
         let mut serverless = None;
         let result = self.call(&context, &mut serverless).await;
@@ -162,7 +165,8 @@ impl Assignment {
         if is_assigned { Ok(()) } else { Err(CallError::NotAssigned) }
     }
 
-    /// The body of the answer is not read, since it may repeat the credentials.
+    /// Sends the request to a hook. The response body is not read, since it may repeat the
+    /// credentials.
     async fn post(
         &self,
         client: &Client,
@@ -198,8 +202,8 @@ impl Assignment {
     }
 }
 
-/// The id of the server that has the first of these addresses. Two private networks may use one
-/// address, so a server counts only if it is the only one with it.
+/// Returns the id of the server that has one of these addresses, trying them in order. Two private
+/// networks may use the same address, so an address counts only if exactly one server has it.
 fn server_with(servers: &[Value], addresses: &[IpAddr]) -> Option<u64> {
     let has = |server: &Value, address: IpAddr| {
         let public = ["ipv4", "ipv6"].map(|family| &server["public_net"][family]);
@@ -213,7 +217,8 @@ fn server_with(servers: &[Value], addresses: &[IpAddr]) -> Option<u64> {
     })
 }
 
-/// Hetzner lists an IPv4 address as it is, and an IPv6 address as a /64 network.
+/// Whether an address entry from Hetzner includes `address`. Hetzner lists an IPv4 address as it
+/// is, and an IPv6 address as a /64 network.
 fn covers(written: &Value, address: IpAddr) -> bool {
     let text = written.as_str().unwrap_or_default();
     text.parse::<IpAddr>().is_ok_and(|single| single == address)

@@ -15,16 +15,16 @@ use tracing::{info, warn};
 
 const FAILURE_CHARS_MAX: usize = 400;
 
-/// Why a name's records may not be as they should.
+/// The reasons why an attempt may have left a name's records incorrect.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Setback {
-    #[error("the store has taken no write")]
+    #[error("failed to write to the cluster state")]
     Store,
     #[error(transparent)]
     Provider(#[from] ProviderError),
 }
 
-/// The work on one name.
+/// One attempt to reconcile the DNS records of a name.
 pub(super) struct Attempt {
     pub(super) context: Context,
     pub(super) id: DnsNameId,
@@ -32,7 +32,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// Brings the records in line, and stores the outcome.
+    /// Reconciles the name's records, and stores the outcome.
     pub(super) async fn run(self) -> Result<(), Setback> {
         let outcome = self.advance().await;
         if let Err(Setback::Provider(err)) = &outcome {
@@ -42,7 +42,7 @@ impl Attempt {
             };
             if matches!(self.save(record).await, Ok(Some(true))) {
                 let quote = failure.reveal();
-                warn!(name = self.name, quote, "failed to keep the DNS records of a name");
+                warn!(name = self.name, quote, "failed to update the DNS records of a name");
             }
         }
         outcome
@@ -127,7 +127,8 @@ impl Attempt {
     }
 }
 
-/// Returns `None` if the leader no longer manages the name.
+/// Returns the desired state of the name's records, or `None` if the leader no longer manages the
+/// name.
 fn goal(state: &State, name: &DnsName, found: &Found, now: Timestamp) -> Option<Goal> {
     let settings = dns_records::settings(state).filter(|settings| settings.manages(&name.name))?;
     let wildcard = found.wildcard.as_ref();

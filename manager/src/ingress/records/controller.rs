@@ -36,7 +36,7 @@ const LASTING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::
 /// The leader's loop that keeps the DNS records of the routes' names.
 pub(crate) struct RecordController {
     context: Context,
-    /// `None` after a change of routes.
+    /// The cached host names of the routes; `None` after a route has changed.
     hosts: Option<Hosts>,
     attempts: Jobs<DnsNameId, Result<(), Setback>>,
     /// The last attempt at each name in this term.
@@ -55,11 +55,11 @@ struct Tried {
     retry_at: Instant,
 }
 
-/// What a change of the store makes out of date.
+/// The part of the controller's cached state that a change of the store invalidates.
 enum Outdated {
     Hosts,
     Provider,
-    /// Only the times at which attempts are due.
+    /// Only the times at which attempts are due must be recomputed.
     Schedule,
 }
 
@@ -104,8 +104,7 @@ impl Reconciler for RecordController {
             && new.is_adopting
             && (!old.is_adopting || (old.failure.is_some() && new.failure.is_none()))
         {
-            // The user is waiting for the adoption, so the pause after the last attempt is
-            // forgotten.
+            // The user is waiting for the adoption, so skip the retry delay from the last attempt.
             self.tried.remove(&new.id);
         }
     }
@@ -130,7 +129,7 @@ impl Reconciler for RecordController {
     }
 }
 
-/// `None` if the change does not concern the records.
+/// Returns what the change invalidates, or `None` if it does not concern the DNS records.
 fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
     if let Some(Entity::Entrance(_)) = change.newest() {
         // Route changes are not tracked while DNS record management is off.
@@ -219,7 +218,8 @@ impl RecordController {
                 None => at_rest.push(name),
             }
         }
-        // Names with clients go first, and among them those without errors.
+        // Names with published records go first, because they have clients. Among them, those
+        // without errors go first.
         due.sort_by_key(|name| {
             (name.published.is_empty(), name.unused_since.is_some(), name.failure.is_some())
         });
@@ -234,7 +234,8 @@ impl RecordController {
         }
     }
 
-    /// The name whose records are to be compared with what is stored, if it is time for that.
+    /// Returns the next name for a routine review, which compares its DNS records with the stored
+    /// state, if a review is due.
     fn review<'a>(&mut self, names: &[&'a DnsName], pass: &mut Pass) -> Option<&'a DnsName> {
         let instant = Instant::now();
         let due_at = |name: &DnsName| {

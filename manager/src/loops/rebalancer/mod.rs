@@ -33,14 +33,14 @@ pub(super) struct Rebalancer {
     is_stale: bool,
     /// When the last sweep began, by the loop's own clock.
     swept_at: Option<Duration>,
-    /// When a wait of the last sweep ends.
+    /// When a wait that the last sweep found will end.
     alarm: Option<Duration>,
     sweep: Option<Sweep>,
-    /// For each service, since when every sweep has found a move for it. A temporary imbalance
-    /// causes no move.
+    /// For each service, the time since which every sweep has found a task to move. It keeps a
+    /// temporary imbalance from causing a move.
     uneven_since: BTreeMap<ServiceId, Duration>,
-    /// In a forecast: the services that it has changed. The moves of others are no part of its
-    /// plan.
+    /// In a forecast, the services that the forecast has changed. Moves of other services are left
+    /// out of its plan.
     focus: Option<BTreeSet<ServiceId>>,
 }
 
@@ -76,7 +76,7 @@ impl Rebalancer {
         self.focus.iter_mut().for_each(|focus| focus.extend(service_id));
     }
 
-    /// `cluster` is the view of `state`.
+    /// Plans the next step of rebalancing. `cluster` must be the scheduler's view of `state`.
     pub(super) fn plan(
         &mut self,
         cluster: &Cluster,
@@ -125,7 +125,7 @@ impl Rebalancer {
         Some(due.max(self.swept_at.map_or(Duration::ZERO, |at| at + SWEEP_PERIOD)))
     }
 
-    /// A new sweep, if one is due.
+    /// Starts and returns a new sweep, if one is due.
     fn begin(&mut self, state: &State, now: Duration) -> Option<Sweep> {
         self.next_sweep().filter(|at| *at <= now)?;
         (self.is_stale, self.swept_at, self.alarm) = (false, Some(now), None);
@@ -178,8 +178,8 @@ impl Rebalancer {
         now: Moment,
     ) -> Finding {
         if let Some(left) = search::back_off(service, now.wall) {
-            // A forecast does not wait for the retry, because there the move would fail again and
-            // again.
+            // A forecast does not wait for the retry, because the move would fail again and again
+            // in the simulation.
             return if self.focus.is_some() { Finding::Level } else { Finding::Later(left) };
         }
         let search = |mandate| search::find(cluster, state, service, mandate, now.wall);

@@ -22,7 +22,7 @@ pub(super) fn recorded(service: &Service, rebalance: Rebalance) -> StoreAction {
     StoreAction::Update(Object::Service(Box::new(Service { rebalance, ..service.clone() })))
 }
 
-/// Moves the youngest task of the node, which has the least to lose.
+/// Starts to move the node's most recently created task, which has the least to lose.
 pub(super) fn begin(
     state: &State,
     service: &Service,
@@ -78,7 +78,7 @@ pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut 
         Err(why) => {
             let task = new.name();
             let node = state.node_name(current.to);
-            let reason = format!("the move of `{task}` to node `{node}` was given up: {why}");
+            let reason = format!("the move of `{task}` to node `{node}` was abandoned: {why}");
             pass.actions.push(failed(service, reason, now.wall));
         }
     }
@@ -99,7 +99,7 @@ fn after_colon(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(": {text}") }
 }
 
-/// For how much longer the new task may make no progress.
+/// Returns how much longer the new task may go without progress before the move fails.
 fn time_left(
     state: &State,
     service: &Service,
@@ -129,7 +129,8 @@ fn time_left(
     }
 }
 
-/// A failure also ends the service's request, so that its user learns of it.
+/// Returns the write that records a failed move. A failure also ends the service's rebalance
+/// request, so that the user who made the request sees the failure.
 fn failed(service: &Service, reason: String, at: Timestamp) -> StoreAction {
     let failure = Some(FailedMove { at, reason });
     recorded(service, Rebalance { moved: service.rebalance.moved, failure, ..Rebalance::default() })

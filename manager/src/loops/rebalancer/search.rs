@@ -28,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(900);
 pub(super) enum Mandate {
     Request,
     Auto,
-    /// The task breaks a rule.
+    /// The task violates a placement rule.
     Rules,
 }
 
@@ -74,8 +74,8 @@ pub(super) fn find(
         followers: &state.relations_to(service, AffinityKind::Near),
         for_rules_only: mandate == Mandate::Rules,
     };
-    // The record of a node changes when it returns, is activated or gets other labels, and never by
-    // a heartbeat.
+    // Measure a node's stability by the age of its record. The record changes when the node
+    // returns, is activated or gets other labels, but never on a heartbeat.
     let grace = mandate.grace(service);
     let left = |node: &Node| grace.saturating_sub(now.since(node.meta.updated_at));
     // Most services are balanced, and capacity is computed only for the others.
@@ -96,7 +96,8 @@ pub(super) fn find(
     }
 }
 
-/// The tasks that serve, run the current spec, are alone in their slots, and would lose no data.
+/// Returns the tasks that may be moved: those that are serving, run the current spec, are alone in
+/// their slots, and would lose no data.
 pub(super) fn movable<'a>(
     state: &'a State,
     service: &'a Service,
@@ -117,7 +118,7 @@ pub(crate) fn recent_failure(service: &Service, now: Timestamp) -> Option<&Faile
     service.rebalance.failure.as_ref().filter(|failure| now.since(failure.at) < RETRY_AFTER)
 }
 
-/// For how much longer a failed move holds back the next one.
+/// Returns how much longer a failed move delays the next move.
 pub(super) fn back_off(service: &Service, now: Timestamp) -> Option<Duration> {
     recent_failure(service, now)
         .map(|failed_move| RETRY_AFTER.saturating_sub(now.since(failed_move.at)))

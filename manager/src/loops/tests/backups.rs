@@ -1,4 +1,4 @@
-//! When backups and checks are wanted.
+//! Tests of when backups and repository checks are requested.
 
 use super::scripts::step;
 use super::stacks::{PRUNE, deploy, service};

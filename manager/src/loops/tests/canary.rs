@@ -1,4 +1,4 @@
-//! Two versions side by side, and how the trial ends.
+//! Tests of canary releases: two versions run side by side, until the trial ends.
 
 use super::scripts::step;
 use super::world::World;

@@ -1,4 +1,4 @@
-//! Starts on nodes that are short of memory.
+//! Tests of starting tasks on nodes that are short of memory.
 
 use super::scripts::step;
 use super::stacks::{LONG, PRUNE, deploy, service};
@@ -19,7 +19,7 @@ fn a_release_starts_first_only_with_capacity_or_if_its_spec_says_so() {
     for (free_mib, options, containers, said) in [
         (300, "", 2, ""),
         (150, "", 1, "so the old task stops first"),
-        (150, "start-first", 2, "as the service asks"),
+        (150, "start-first", 2, "as configured"),
     ] {
         let mut world = sites(&["web"], options);
         measure(&mut world, &[("a", free_mib)]);
@@ -72,7 +72,7 @@ fn a_replacement_prefers_capacity_and_starts_without_it() {
             measure(&mut world, &[("a", 300), ("b", 100), ("c", free_mib)]);
             play(&mut world, &format!("{cause}, wait 30, containers 1"));
             assert_eq!(world.running().next().unwrap().node_id, Some(world.node(node)));
-            assert_eq!(note(&world, "web").contains("there anyway"), is_noted, "{cause}");
+            assert_eq!(note(&world, "web").contains("on that node anyway"), is_noted, "{cause}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Which conditions are one problem, and above all which are not.
+//! Tests of which conditions are grouped into one problem, and especially which are not.
 
 use super::conditions::{self, conditions};
 use super::scripts::step;
@@ -169,7 +169,8 @@ fn a_service_that_hangs_is_one_problem_although_its_requests_failed_first() {
     assert_eq!(problems, ["*route_unanswered:web route_failing:web"]);
 }
 
-/// Each expected problem has its cause first, and a star at the condition of its next step.
+/// Runs the script, and compares the resulting problems with `expected`. Each problem lists its
+/// cause first, and a star marks the condition that provides its next step.
 fn check(script: &str, expected: &[&str]) {
     let world = conditions::check(script);
     let all = conditions(&world);

@@ -1,4 +1,4 @@
-//! A wall clock that is set: nothing is stopped or deleted early, and no short wait lasts for a
+//! Tests of wall clock jumps: nothing is stopped or deleted early, and no short wait lasts for a
 //! day.
 
 use super::scripts::step;
@@ -15,7 +15,7 @@ const JUMPS: [&str; 4] = ["ahead", "behind", "ahead; behind", "behind; ahead"];
 fn play(script: &str) -> World {
     println!("{script}");
     let mut world = World::new();
-    // No time may be before 1970.
+    // Advance the clock first, so that setting it back never gives a time before 1970.
     world.skip(Duration::from_secs(2 * DAY_S.unsigned_abs()));
     for line in script.split(';').map(str::trim) {
         match line {
@@ -39,7 +39,8 @@ fn the_tasks_of_a_silent_node_are_given_up_only_after_a_real_day() {
             play(&format!("node a; node b; service web 2; cut b; wait 5; delete web; {jump}"));
         world.skip(Duration::from_secs(23 * 3_600));
         assert_eq!(world.state.tasks_len(), 1);
-        // A leader whose clock is behind comes to the stored time once more, and counts from there.
+        // If the leader's clock is behind, it reaches the stored time a second time, and the wait
+        // counts from then.
         world.skip(Duration::from_secs(26 * 3_600));
         assert_eq!(world.state.tasks_len(), 0);
     }

@@ -1,4 +1,4 @@
-//! What counts as wrong, and above all what does not.
+//! Tests of which situations raise a condition, and especially which don't.
 
 use super::canary;
 use super::scripts::step;
@@ -82,7 +82,8 @@ pub(super) fn check(script: &str) -> World {
             ["never"] => assert_eq!(world.conditions_begun, 0, "{script}"),
             ["leader"] => new_loop(&mut world),
             ["skip", seconds] => {
-                // The full pass finds what time alone begins.
+                // Force a full pass, which detects the conditions that begin merely because time
+                // has passed.
                 world.conditions.as_mut().unwrap().reset(&world.state);
                 world.skip(Duration::from_secs(seconds.parse().unwrap()));
             }
@@ -253,7 +254,8 @@ fn a_new_leader_suspects_only_the_ports_of_the_nodes_that_were_reported() {
         )
     };
     assert_eq!(["a", "b"].map(is_reported), [true, false]);
-    // During an upgrade only the reason is stored, so it has to keep the form of that level.
+    // During an upgrade only the condition's reason is stored, so the reason must still identify
+    // the node at the older feature level.
     let stored = world.state.condition(ConditionKind::RoutePortsClosed, Subject::Cluster).unwrap();
     let old = Condition::clone(stored).for_level(level::V0_2);
     let is_named = |name| old.involves_node(world.state.node(world.node(name)).unwrap());
@@ -439,7 +441,8 @@ fn a_crash_beside_a_dead_database_leads_to_that_database() {
     assert!(crash_of("web").reason().starts_with("while service `db` of its stack is down"));
     assert_eq!(crash_of("web").command, "shoal svc explain db");
     assert_eq!(crash_of("other").command, "shoal svc logs --since 1h --tail 20 other");
-    // The node, the database and the application are one problem, and the other stack's is not.
+    // The conditions of the node, the database and the application form one problem. The other
+    // stack's condition is not part of it.
     for condition in conditions(&world) {
         let is_of_node = condition.cause == Some(Cause::NodeDown(world.node("a")));
         assert_eq!(is_of_node, condition.name != "other", "{condition:?}");
@@ -481,7 +484,7 @@ fn managers_that_get_no_vote_are_reported() {
          never
          wait 15
          ! quorum_fragile:cluster:warning
-         says there is no vote for `b`
+         says `b`, `c` can't vote yet
          managers a b c
          wait 1
          !",
@@ -499,7 +502,7 @@ fn a_quorum_is_fragile_when_one_more_failure_loses_it() {
          managers a b -c
          wait 7
          ! quorum_fragile:cluster:warning
-         says no answer from `c`, so only 2 of 3 managers are left
+         says no response from `c`, so only 2 of 3 managers are left
          managers a b
          wait 1
          ! quorum_fragile:cluster:notice
@@ -564,8 +567,8 @@ fn certificates_backups_and_copies_are_late() {
          copies data 2
          wait 12
          ! copy_late:data:warning
-         says 1 of 2 recent standby copies: there are nodes for 1
-         quotes there are nodes for 1
+         says 1 of 2 recent standby copies: nodes are available for only 1
+         quotes nodes are available for only 1
          btrfs c
          wait 10
          !
@@ -625,7 +628,8 @@ fn a_name_of_another_stack_is_hidden_in_any_wording() {
         (sentence!("`shoal logs {other}-1`", other), "`shoal logs <hidden>-1`"),
         (sentence!("ask {name}", name = Sentence::name("vault")), "ask <hidden>"),
         (Sentence::owned("removed", Some("bank")), "<hidden>"),
-        // Hiding one of Shoal's own words would tell that an object has that name.
+        // Shoal's own wording is never redacted, because that would reveal that an object has the
+        // same name.
         (Sentence::public("a `vault`"), "a `vault`"),
     ] {
         let read = read_in(&world, "shop", &saying(&text));
@@ -726,7 +730,7 @@ fn saying(text: &Sentence) -> Condition {
     )
 }
 
-/// The condition as a deployer of `stacks` reads it.
+/// Returns the condition as it is shown to a user who may deploy `stacks`.
 fn read_in(world: &World, stacks: &str, condition: &Condition) -> Condition {
     worded_for(&world.state, &deployer(stacks), condition)
 }

@@ -1,4 +1,5 @@
-//! Whatever happened: once it stops, every service has what it declares, and nothing else runs.
+//! Tests of convergence: after any sequence of events has ended, every service runs what it
+//! declares, and nothing else runs.
 
 use super::scripts::step;
 use super::world::{Host, World};
@@ -156,7 +157,7 @@ fn heal(world: &mut World) {
         happen(world, &Event::Activate(node));
         happen(world, &Event::Heal(node));
     }
-    // A paused update waits for its user, who comes now.
+    // A paused update waits for the user, so act as the user now.
     for name in NAMES {
         world.change_service(name, |service| service.update_status = None);
         if world.service(name).spec.task.container.args.iter().any(|program| program != "good") {

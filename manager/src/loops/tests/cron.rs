@@ -1,4 +1,4 @@
-//! Scheduled jobs, in a world whose clock starts at a full ten seconds.
+//! Tests of scheduled jobs. The simulated clock starts at a multiple of ten seconds.
 
 use super::scripts::{check, step};
 use super::world::World;
@@ -88,7 +88,7 @@ fn missed_times_make_one_run_and_a_clock_that_goes_back_repeats_none() {
     play(&mut world, "runs work Running");
     world.set_back(Duration::from_secs(30));
     play(&mut world, "wait 34, runs work Running, wait 1, runs work Replaced Running");
-    // A leader with a wrong date.
+    // Simulate a leader whose clock is far ahead, followed by one whose clock is correct.
     world.skip(Duration::from_secs(100_000));
     world.set_back(Duration::from_secs(100_000));
     play(&mut world, "wait 10, runs work Replaced Replaced Running");

@@ -1,4 +1,4 @@
-//! The deadline of an update: what it ends, and what it must leave alone.
+//! Tests of update deadlines: which updates a deadline ends, and which it must not affect.
 
 use super::scripts::{check, step};
 use super::world::World;

@@ -83,7 +83,8 @@ fn a_start_first_update_keeps_the_old_task_until_its_successor_is_reachable() {
     play(&mut world, "release web run=v2, wait 60, = web.1@a web.1@b/2, state web updating");
     set_unreachable(&mut world, "b", false);
     play(&mut world, "wait 1, = web.1@b/2, state web completed");
-    // Nothing is gained by keeping a task that is just as unreachable.
+    // If the old task is just as unreachable as the new one, keeping it gains nothing, so the
+    // update completes.
     set_unreachable(&mut world, "b", true);
     play(&mut world, "release web run=v3, wait 5, = web.1@b/3, state web completed");
 }

@@ -1,4 +1,4 @@
-//! Jobs run each place to completion once.
+//! Tests that a job runs each slot to completion exactly once.
 
 use super::scripts::check;
 

@@ -1,4 +1,4 @@
-//! Services that live as under Compose: implied jobs, slow starts and anonymous volumes.
+//! Tests of services that behave as under Compose: implied jobs, slow starts and anonymous volumes.
 
 use super::scripts::step;
 use super::stacks::{LONG, PRUNE, deploy, service, stages};
@@ -123,7 +123,7 @@ fn with_volume_on_the_fuller_node(change: fn(&mut ServiceSpec)) -> (World, Task,
     (world, task, other)
 }
 
-/// The task of `app` has just started, in the first deployment.
+/// Returns a world in which the task of `app` has just started, during the first deployment.
 fn deploying(change: fn(&mut ServiceSpec)) -> World {
     let mut world = World::new();
     world.add_node("a", &[]);

@@ -1,5 +1,5 @@
-//! The loops against a small world: a state, real reconcilers, and agents that follow their
-//! assignments.
+//! Tests of the loops in a small simulated cluster (a "world"): a state, the real reconcilers, and
+//! simulated agents that follow their assignments.
 
 mod backups;
 mod canary;

@@ -1,4 +1,5 @@
-//! Networks, as scripts: addresses come with nodes, go with proof, and are given back.
+//! Scripted tests of networks: a task gets its addresses with its node, and releases them only once
+//! it is known to have ended. Unused address blocks are reclaimed.
 
 use super::scripts::{check, step};
 use super::world::World;

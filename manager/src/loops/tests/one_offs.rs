@@ -1,4 +1,4 @@
-//! One-off tasks beside the loops that look after replicas.
+//! Tests of how one-off tasks interact with the loops that manage replicas.
 
 use super::world::World;
 use shoal_model::control::request::CreateOneOff;

@@ -1,4 +1,4 @@
-//! Nodes that fall silent while their tasks run on.
+//! Tests with nodes that become unreachable while their tasks keep running.
 
 use super::scripts::{check, step};
 use super::world::World;
@@ -16,8 +16,8 @@ fn running(world: &World) -> Vec<TaskId> {
     world.running().map(|task| task.id).collect()
 }
 
-/// After `outage` the very same tasks run as after `setup`, and the store has no trace of any
-/// other.
+/// Checks that the same tasks run after the script `outage` as after `setup`, and that the store
+/// contains no other task.
 fn check_unharmed(setup: &str, outage: &str) {
     let mut world = World::new();
     play(&mut world, setup);
@@ -167,7 +167,7 @@ fn a_standby_that_is_rejected_is_tried_again_with_back_off() {
 #[test]
 fn a_failing_task_backs_off_also_without_a_history() {
     let mut world = World::new();
-    // Without a back-off, the loops would never come to rest.
+    // The tasks fail at once, so without a back-off the loops would replace them endlessly.
     play(&mut world, "node a\nhistory 0\nservice web 1\nsick web failed\nfail web.1\nwait 20");
     play(&mut world, "well web\nwait 20\n= web.1@a");
     assert_eq!(world.state.tasks().count(), 1);

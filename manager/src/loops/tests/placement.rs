@@ -1,4 +1,5 @@
-//! Near and apart, rebalancing, and the plans of nodes. Requests go through the real handlers.
+//! Tests of affinity, anti-affinity, rebalancing, and the plans of nodes. Requests go through the
+//! real handlers.
 
 use super::scripts::step;
 use super::world::World;
@@ -127,7 +128,8 @@ impl Connector for NoNetwork {
     }
 }
 
-/// Asks a leader that has a copy of the world's store, and these nodes as its voters.
+/// Sends the request to a leader that has a copy of the world's store, and `managers` as its
+/// voters.
 fn ask<R: Request>(world: &World, managers: &[&str], request: R) -> Result<R::Response, RpcError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
@@ -146,7 +148,8 @@ fn ask<R: Request>(world: &World, managers: &[&str], request: R) -> Result<R::Re
     })
 }
 
-/// `web.2 Move b>a`, with the fewest serving tasks before each service's steps.
+/// Formats the steps of the plans, like `web.2 Move b>a`. Each service's steps are preceded by its
+/// minimum number of serving tasks.
 fn steps(plans: &[ServicePlan]) -> String {
     let lines = plans.iter().flat_map(|plan| {
         let tasks = plan.tasks.iter().map(|task| {
@@ -244,7 +247,7 @@ fn a_failed_move_leaves_the_old_task_alone_and_is_not_repeated_at_once() {
     let before = containers(&world);
     play(
         &mut world,
-        "wait 2\nskip 300\nwait 5\nexplain web to node `b` was given up: the new task has failed",
+        "wait 2\nskip 300\nwait 5\nexplain web to node `b` was abandoned: the new task has failed",
     );
     let tasks = world.state.tasks_len();
     play(&mut world, "well web\nskip 880\nwait 5");
@@ -456,7 +459,7 @@ fn wrong_settings_are_refused_with_the_way_out() {
     );
     for (name, option, text) in [
         ("db", "near=app", "`app` has `--near db`, so neither service could start first"),
-        ("db", "near=db", "can't be near itself"),
+        ("db", "near=db", "an affinity to itself"),
         ("db", "auto", "never moved: its tasks have volumes"),
         ("db", "apart=a/b", "not a valid service name"),
         ("all", "apart=db", "use `--constraint`"),

@@ -1,4 +1,4 @@
-//! Previews: what goes with them, and what stays.
+//! Tests of previews: which objects are removed with a preview, and which are kept.
 
 use super::clocks::DAY_S;
 use super::stacks::{LONG, PRUNE, deploy, service, shop};
@@ -99,13 +99,14 @@ fn a_preview_mounts_no_volume_that_it_has_not_made() {
     assert_eq!(check("shop_pr_files"), Ok(()));
     assert!(check("shop_data").unwrap_err().contains("does not begin with"));
     for taken in ["shop_pr_data", "shop_pr_{{.Service.Labels.x}}"] {
-        assert!(check(taken).unwrap_err().contains("was there before"), "{taken}");
+        assert!(check(taken).unwrap_err().contains("existed before"), "{taken}");
     }
 }
 
 #[test]
 fn only_the_data_that_a_preview_has_made_and_still_uses_goes_with_it() {
-    // The operation, the records of volumes that stay, and the epochs whose data stays.
+    // Each case has the operation, the number of volume records that are kept, and the epochs whose
+    // data is kept.
     let cases: [(&str, usize, &[u64]); 3] =
         [("move", 0, &[]), ("reset", 0, &[1]), ("restore", 1, &[1, 2])];
     for (operation, records, epochs) in cases {
@@ -190,7 +191,7 @@ fn only_a_stack_that_can_have_backups_is_told_that_it_has_none() {
     }
 }
 
-/// Makes the changes of stacks and volumes with which a recovered state begins.
+/// Applies the changes that a recovery makes to stacks and volumes.
 fn recover(world: &mut World) {
     let (state, now) = (&world.state, world.wall());
     let volumes = state.volumes().filter_map(|volume| after_recovery(volume, level::V0_2, now));

@@ -115,7 +115,8 @@ fn scale(world: &mut World, replicas: u64) {
     world.wait(LONG);
 }
 
-/// All nodes answer, and those with these letters as their names find a written file.
+/// Simulates a response from every node. The nodes whose one-letter names are in `written_on`
+/// report a modified file.
 fn find(world: &mut World, written_on: &str) {
     let answers = scan::questions(&world.state, None).into_iter().map(|(id, images)| {
         let written = written_on.contains(&world.state.node_name(id)).then_some(Written::File);
@@ -128,7 +129,8 @@ fn find(world: &mut World, written_on: &str) {
     world.wait(LONG);
 }
 
-/// The number of warnings for a version with these files, or its refusal.
+/// Reviews a version with these files. Returns the number of warnings, or the reason for the
+/// refusal.
 fn review_in_silence(world: &World, files: &str) -> Result<usize, String> {
     let item = app("app", files, Together::Data);
     let review = Review {

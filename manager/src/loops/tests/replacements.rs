@@ -19,7 +19,8 @@ fn check(script: &str) {
     play(&mut World::new(), script);
 }
 
-/// The same planner runs in a cluster that still has older nodes.
+/// Runs the script at both feature levels, because the same planner also runs in a cluster that
+/// still has older nodes.
 fn check_at_both_levels(script: &str) {
     [V0_3, FEATURE_LEVEL].into_iter().for_each(|level| play(&mut World::at_level(level), script));
 }

@@ -186,7 +186,8 @@ fn a_drain_that_could_not_finish_is_refused() {
 fn members_that_are_all_broken_get_their_fix_together() {
     let mut world = World::new();
     play(&mut world, &format!("{NODES}, {ONE} run=unready, wait 10"));
-    // The fixed members need each other to get ready.
+    // The fixed members become ready only together, so the update must replace all of them without
+    // waiting.
     play(&mut world, "starting db, release db run=v2, versions db.1 2, versions db.3 2");
     play(&mut world, "healthy db, wait 6, state db completed");
 }
@@ -284,7 +285,7 @@ fn a_member_on_an_unreachable_node_is_not_available() {
     release(&mut world, "run=v2");
     play(&mut world, "wait 60");
     assert!(programs(&world).starts_with("- -"), "{}", world.show());
-    assert!(wait_text(&world).contains("can't reach"), "{}", wait_text(&world));
+    assert!(wait_text(&world).contains("is unreachable from"), "{}", wait_text(&world));
     world.change_node("c", |node| node.is_unreachable = false);
     play(&mut world, "wait 60");
     assert_eq!(programs(&world), "v2 v2 v2");

@@ -1,4 +1,5 @@
-//! Updates of a service with a route and no data, whose spec says nothing about them.
+//! Tests of the default update behaviour of a service that has a route, no data, and no update
+//! settings in its spec.
 
 use super::scripts::step;
 use super::world::World;
@@ -47,7 +48,7 @@ fn a_version_that_never_listens_is_rolled_back_after_two_minutes() {
     play(&mut world, "scale web 1, starting web, update web, wait 119, state web updating");
     play(&mut world, "wait 2, healthy web, wait 6, state web rollback_completed, containers 1");
     let message = world.service("web").update_status.clone().unwrap().message;
-    assert!(message.contains("`web.1` does not serve after 120s"), "{message}");
+    assert!(message.contains("`web.1` is not serving after 120s"), "{message}");
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn a_first_version_that_does_not_listen_has_failed_and_follows_a_corrected_route
     play(&mut world, "starting web, scale web 1, wait 119");
     assert_eq!(phase(&world), Phase::Converging);
     play(&mut world, "wait 2, containers 1");
-    assert!(matches!(phase(&world), Phase::Failed(why) if why.contains("does not serve")));
+    assert!(matches!(phase(&world), Phase::Failed(why) if why.contains("is not serving")));
 
     world.change_service("web", |service| service.spec.routes[0].port = 8080);
     world.settle();

@@ -28,7 +28,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum number of actions that this consensus takes at once, so that plans are split.
 const PIECE_MAX: usize = 7;
 
-/// One manager that agrees with itself.
+/// An in-memory consensus with a single manager.
 struct Alone {
     store: Store,
     index: AtomicU64,
@@ -165,7 +165,7 @@ async fn until_assigned(store: &Store, count: usize) {
     }
 }
 
-/// Lets everything else run that can.
+/// Yields many times, so that all other runnable tokio tasks can run.
 async fn idle() {
     for _ in 0..1_000 {
         tokio::task::yield_now().await;

@@ -132,7 +132,7 @@ fn node_step(world: &mut World, words: &[&str]) -> bool {
     true
 }
 
-/// A step that compares the state of an update; false: it does not.
+/// Runs a step that checks the state of an update. Returns false for any other step.
 fn update_step(world: &World, words: &[&str], line: &str) -> bool {
     match words {
         ["status", name, text @ ..] => {
@@ -155,7 +155,7 @@ fn update_step(world: &World, words: &[&str], line: &str) -> bool {
     true
 }
 
-/// A step that concerns networks; false: it does not.
+/// Runs a step that concerns networks. Returns false for any other step.
 fn network_step(world: &mut World, words: &[&str], line: &str) -> bool {
     match words {
         ["mesh", name] => world.describe_wireguard(name),

@@ -44,7 +44,7 @@ fn deployed() -> World {
     world
 }
 
-/// The removal has begun, and no task stops.
+/// Returns a world in which the stack's removal has begun, but no task is able to stop.
 fn removing() -> World {
     let mut world = deployed();
     world.stuck.insert(world.node("a"));

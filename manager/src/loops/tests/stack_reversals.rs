@@ -1,4 +1,4 @@
-//! Deployments that go back, and those with a canary.
+//! Tests of deployments that roll back, and of deployments with a canary.
 
 use super::stacks::{LONG, PRUNE, deploy, service, shop, stages, web};
 use super::world::World;
@@ -366,7 +366,7 @@ fn fates(world: &World) -> String {
     format!("{:?} {}", stack.current.state, fates.join(" "))
 }
 
-/// What the user is told about each service.
+/// Returns the note that the user is shown for each service.
 fn notes(world: &World) -> String {
     let stack = world.state.stack_by_name("shop").unwrap();
     let now = world.wall();

@@ -1,4 +1,4 @@
-//! Deployments of stacks: order, failures, and what others do meanwhile.
+//! Tests of stack deployments: order, failures, and concurrent changes.
 
 use super::clocks::DAY_S;
 use super::world::World;
@@ -319,7 +319,8 @@ pub(super) fn try_deploy(
         trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())?;
     let write = if follows.is_some() { StoreAction::Update } else { StoreAction::Create };
     world.apply([parts(id, &request.items), vec![write(Object::Stack(Box::new(stack)))]].concat());
-    // The same request now follows a deployment that is no longer the newest.
+    // Repeating the request is rejected, because the deployment that it follows is no longer the
+    // newest.
     next_stack(&world.state, &steps, &request, None).unwrap_err();
     Ok(deployed)
 }

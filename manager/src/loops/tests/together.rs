@@ -53,7 +53,7 @@ fn a_contradiction_is_refused() {
     let apart = "m 1 volume=vx; n 1 volume=vy";
     for (before, file, expected) in [
         ("", "m 2 volume=vx", "`x-one-writer: false`"),
-        ("", "m 2 volume=vx many port=80", "several tasks of `m` need its port 80"),
+        ("", "m 2 volume=vx many port=80", "several tasks of `m` need the same host port 80"),
         ("", "m 1 volume=vx cpus=5; n 1 volume=vx cpus=5", "reserve more CPU"),
         (
             "",
@@ -100,7 +100,7 @@ fn scaling_meets_the_rules_of_a_deployment() {
     for (options, change, expected) in [
         ("", scale, "`x-one-writer: false`"),
         ("", autoscale, "or scale manually"),
-        ("many port=80", scale, "need its port 80"),
+        ("many port=80", scale, "need the same host port 80"),
         ("many cpus=5", scale, "reserve more CPU"),
         ("many cpus=4", scale, "accepted"),
     ] {
@@ -138,7 +138,7 @@ fn a_failover_takes_the_whole_group_or_nothing() {
     let mut world = deployed(ONE_NODE);
     run(
         &mut world,
-        "btrfs a; btrfs b; btrfs c; copies vx 1 60; wait 8; armed vx `vy` has no copies",
+        "btrfs a; btrfs b; btrfs c; copies vx 1 60; wait 8; armed vx `vy` has no standby copies",
     );
     run(&mut world, "copies vy 1 60; wait 8; armed vx yes; kill a; wait 30; = m.1@b n.1@b o.1@b");
 }
@@ -198,7 +198,7 @@ fn deployed(file: &str) -> World {
     world
 }
 
-/// Takes the steps of [`scripts`], with `;` between them.
+/// Runs the steps of [`scripts`], separated by `;`.
 fn run(world: &mut World, script: &str) {
     for line in script.split_terminator(';') {
         scripts::step(world, line.trim());
@@ -206,7 +206,8 @@ fn run(world: &mut World, script: &str) {
     }
 }
 
-/// Returns the warnings and what shares a node, or the refusal.
+/// Deploys `file`. Returns the warnings and the services that are co-located, or the reason for the
+/// refusal.
 fn deploy(world: &mut World, file: &str) -> Result<String, String> {
     let answer = stacks::try_deploy(world, file.split(';').map(item).collect(), PRUNE);
     let deployed = answer.map_err(|failure| failure.error.message)?;

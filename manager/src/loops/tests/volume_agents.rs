@@ -1,4 +1,5 @@
-//! The part of each host that follows orders about volumes, and the data as it really is.
+//! Simulates the part of each host that executes volume instructions, and tracks the actual data on
+//! each host.
 //!
 //! Each container writes a new, higher row with every tick, so a volume's data is just its last
 //! row. A host takes one step with each tick, which lets faults fall between any two steps.
@@ -26,7 +27,7 @@ pub(super) struct VolumeAgents {
     rows: u64,
     /// The rows of the backups that were made, of whatever volume.
     pub(super) backups: Vec<u64>,
-    /// Hosts that don't look at their orders.
+    /// Hosts that ignore their volume instructions.
     pub(super) slow: BTreeSet<NodeId>,
     /// Hosts whose backups and staging fail.
     pub(super) broken: BTreeSet<NodeId>,
@@ -38,7 +39,7 @@ pub(super) struct VolumeAgents {
     pub(super) promoted: BTreeMap<VolumeId, Timestamp>,
 }
 
-/// What a host has of one volume.
+/// The data that a host has for one volume.
 #[derive(Default, Clone)]
 struct Disk {
     /// The epoch and the row of the data that has the volume's name.
@@ -53,7 +54,7 @@ struct Disk {
 }
 
 impl World {
-    /// One tick: containers write, and the hosts that are heard take a step and report.
+    /// Simulates one tick: containers write, and each reachable host executes one step and reports.
     pub(super) fn keep_volumes(&mut self) {
         let state = self.state.clone();
         for task in self.containers.keys().filter_map(|id| state.task(*id)) {
@@ -81,7 +82,7 @@ impl World {
         }
     }
 
-    /// Gives a standby one more snapshot of each of its copies, of which the leader has not heard.
+    /// Gives a standby one more snapshot of each of its copies, without reporting it to the leader.
     pub(super) fn advance_copies(&mut self, node_id: NodeId) {
         let now = self.wall();
         for (_, disk) in self.volume_agents.disks.iter_mut().filter(|(key, _)| key.0 == node_id) {
@@ -235,7 +236,8 @@ impl World {
     }
 }
 
-/// All copies are made in the same tick of each period, as those of a group are.
+/// Returns the number of the replication period that contains `at`. All copies are made in the same
+/// tick of each period, like the copies of a consistency group.
 fn round(at: Timestamp, every: Duration) -> u128 {
     snapshot_id(at) / every.as_nanos().max(1)
 }

@@ -90,8 +90,8 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
     }
     NODES.iter().for_each(|node| attempt(&mut world, &format!("heal {node}")));
     play(&mut world, "wait 5");
-    // The only state that waits for the user: a switch was replaced by an operation that has
-    // failed.
+    // Only one state needs the user's help: the volume awaits its data, because its switchover was
+    // superseded by an operation that then failed.
     if find(&world, "data").status.awaits_data {
         play(&mut world, "restore data;wait 2");
     }
@@ -113,7 +113,8 @@ fn choose(world: &World, volume: &Volume, random: &mut StdRng) -> String {
     line.replace('H', &world.state.node_name(volume.node_id))
 }
 
-/// Takes the step if a truthful operator could. A command may be refused.
+/// Runs the step, unless the operator would have to confirm something false. The command may be
+/// refused.
 fn attempt(world: &mut World, line: &str) {
     let words: Vec<_> = line.split(' ').collect();
     let is_cut = matches!(world.hosts[&find(world, "data").node_id], Host::Cut(_));

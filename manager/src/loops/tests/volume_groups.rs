@@ -1,4 +1,5 @@
-//! The volumes that a task writes together fail over to copies of the same instant, or not at all.
+//! Tests that the volumes that a task writes together fail over to mutually crash-consistent
+//! copies, or not at all.
 
 use super::scripts::{check, step};
 use super::world::World;
@@ -42,7 +43,7 @@ fn a_failover_never_passes_over_an_instant_that_the_record_lacks() {
          failover data b
          quick b
          wait 2
-         outcome data has a newer copy
+         outcome data is newer than the managers had recorded
          failover data b
          wait 2
          = db.1@b
@@ -62,7 +63,7 @@ fn without_a_common_instant_only_force_fails_over() {
          kill a
          wait 60
          containers 0
-         no failover data : `--force` continues anyway
+         no failover data : use `--force` to continue anyway
          failover data force
          wait 2
          = db.1@b",
@@ -74,11 +75,11 @@ fn a_volume_without_copies_holds_a_failover_up_until_it_stands_apart() {
     with_database(
         "copies data 1 600
          wait 8
-         armed data volume `wal` has no copies
+         armed data volume `wal` has no standby copies
          kill a
          wait 60
          containers 0
-         no failover data : volume `wal` has no copies
+         no failover data : volume `wal` has no standby copies
          apart wal
          wait 2
          = db.1@b
@@ -99,7 +100,7 @@ fn a_volume_that_stands_apart_is_not_emptied_when_its_holder_returns_in_time() {
          heal a
          quick b
          wait 2
-         outcome wal together with volume `data`, which stays: node `a` is back
+         outcome wal together with volume `data`, which is not being moved: node `a` is back
          volume wal = a/1
          = db.1@a",
     );
@@ -150,7 +151,7 @@ fn armed_means_that_the_copy_is_young_enough_and_that_the_task_can_run_there() {
          wait 8
          armed data yes
          pause b
-         armed data node `b` takes no tasks
+         armed data node `b` does not accept tasks
          active b
          stalled data
          wait 50
@@ -179,5 +180,5 @@ fn a_volume_on_the_only_manager_is_not_armed() {
     ]);
     let volume = super::volume_steps::find(&world, "data");
     let why = failover::automatic(&world.state, &volume, world.wall()).unwrap_err().to_string();
-    assert!(why.contains("the managers have no quorum"), "{why}");
+    assert!(why.contains("the managers would lose quorum"), "{why}");
 }

@@ -46,10 +46,10 @@ fn a_move_stops_the_task_late_and_keeps_the_old_data_until_the_new_has_run() {
 #[test]
 fn a_move_that_can_not_end_leaves_the_task_on_its_holder() {
     let faults = [
-        ("kill b\nwait 4", "node `b` does not answer"),
+        ("kill b\nwait 4", "node `b` does not respond"),
         ("broken b\nwait 1", "node `b`: it is broken"),
         ("slow b\nwait 121", "did not arrive within 120 s"),
-        ("drain b", "node `b` takes no tasks"),
+        ("drain b", "node `b` does not accept tasks"),
         ("cancel data", "cancelled"),
     ];
     for (fault, outcome) in faults {
@@ -80,7 +80,7 @@ fn a_move_is_refused_where_the_task_could_not_run() {
         "update db constraint=node.hostname!=b
          no move data b : `db.1` could not run on node `b`
          no move data a : it is on node `a` already
-         no failover data : `shoal volume move data` loses nothing
+         no failover data : `shoal volume move data` to avoid losing data
          service logs global volume=logs
          wait 1
          no move logs@a b : global service `logs`
@@ -100,7 +100,7 @@ fn volumes_that_a_task_mounts_together_move_together_or_not_at_all() {
          slow b
          move data b
          cancel log
-         outcome data together with volume `log`, which stays: it was cancelled
+         outcome data together with volume `log`, which is not being moved: it was cancelled
          quick b
          move log b
          wait 5
@@ -213,7 +213,7 @@ fn without_the_setting_a_failover_waits_for_the_operator() {
          kill a
          wait 100
          refused db.1 `shoal volume failover data --node-is-off`
-         no copies data 0 : may be all that is left
+         no copies data 0 : may be its only remaining data
          slow b
          failover data b
          heal a

@@ -178,8 +178,8 @@ pub(super) fn find(world: &World, text: &str) -> Volume {
     )
 }
 
-/// Primary node and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with
-/// `?` while unfinished.
+/// Formats a volume's state: its primary node and epoch, the current step, `+NODE` for each copy,
+/// and `-NODE:FATE` for former data. `?` marks an item that is unfinished.
 pub(super) fn show(world: &World, name: &str) -> String {
     let Volume { node_id, epoch, status, .. } = find(world, name);
     let node = |id| world.state.node_name(id);

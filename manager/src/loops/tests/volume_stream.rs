@@ -1,4 +1,4 @@
-//! The feed with the real loops, over streams in memory.
+//! Tests of the volume feed with the real loops, over in-memory streams.
 
 use crate::context::Context;
 use crate::loops::volume_stream::serve;
@@ -124,7 +124,7 @@ async fn tell(stream: &mut RpcStream, report: VolumeReport) {
     rest().await;
 }
 
-/// The paused clock moves only once everything else waits.
+/// Waits until all other tokio tasks are idle, because only then does the paused clock advance.
 async fn rest() {
     tokio::time::sleep(Duration::from_millis(500)).await;
 }

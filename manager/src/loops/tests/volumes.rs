@@ -1,4 +1,4 @@
-//! A task goes where its data is, whatever has happened to its service.
+//! Tests that a task is placed on the node that has its data, whatever has happened to its service.
 
 use super::scripts::check;
 

@@ -1,5 +1,5 @@
-//! A world of one state, the real reconcilers, and hosts whose containers are followed as they
-//! really are.
+//! A simulated cluster for tests (a "world"): one state, the real reconcilers, and simulated hosts.
+//! It tracks which containers actually run, independently of the store.
 
 use super::volume_agents::VolumeAgents;
 use crate::analysis_results::AnalysisResults;
@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Rounds in which everything must come to rest.
+/// The maximum number of rounds within which the simulation must settle.
 const ROUNDS_MAX: usize = 500;
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ fn new_allocator(confirmed: &Arc<AtomicU64>) -> AllocatorLoop {
     AllocatorLoop::new(move || Version(confirmed.load(Ordering::Relaxed)))
 }
 
-/// How a host is.
+/// The state of a simulated host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Host {
     Up,
@@ -86,15 +86,15 @@ pub(super) struct World {
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
-    /// The fence timeouts of hosts that are not heard.
+    /// The fence timeouts that apply to unreachable hosts.
     leases: BTreeMap<NodeId, Duration>,
     /// Containers that really run, with their hosts.
     pub(super) containers: BTreeMap<TaskId, NodeId>,
-    /// Since when each container that is ready has been so.
+    /// When each ready container became ready.
     serving_since: BTreeMap<TaskId, Duration>,
-    /// The tasks that their hosts take for fenced.
+    /// The tasks that their hosts consider fenced.
     pub(super) fenced: BTreeSet<TaskId>,
-    /// Services whose tasks end like this as soon as they start.
+    /// Services whose tasks end in the given state as soon as they start.
     pub(super) sick: BTreeMap<ServiceId, TaskState>,
     /// Services whose health is not known yet.
     pub(super) starting: BTreeSet<ServiceId>,
@@ -179,7 +179,7 @@ impl World {
         self.check_reality();
     }
 
-    /// As after a change of the leader: every loop knows nothing and starts with a full pass.
+    /// Simulates a leader change: every loop loses its state, and starts with a full pass.
     pub(super) fn restart_loops(&mut self) {
         self.orchestrator = Orchestrator::default();
         self.scheduler = SchedulerLoop::default();
@@ -270,8 +270,8 @@ impl World {
             let next = match (task.desired > TaskState::Running, task.status.state) {
                 (true, _) if runs && self.stuck.contains(&node_id) => continue,
                 (true, _) => TaskState::Shutdown,
-                // An image that can't be pulled shows before the start, a program that fails does
-                // not.
+                // A failed image pull is reported before the task starts, whereas a failing program
+                // is noticed only afterwards.
                 (false, _) if task.desired == TaskState::Ready => {
                     match self.sick.get(&task.service_id) {
                         Some(TaskState::Rejected) => TaskState::Rejected,
@@ -320,7 +320,8 @@ impl World {
         !is_starting && task.spec.container.args != ["unready"]
     }
 
-    /// What the task's host knows of it. Its clock for that never jumps.
+    /// Returns the task's proof of health, as its host would report it. The host measures it with a
+    /// monotonic clock.
     fn proof(&self, task: &Task) -> Proof {
         let served = self.serving_since.get(&task.id).map(|since| self.now - *since);
         let proof = task.proof_times.zip(served).map(|(times, served)| times.proof_after(served));
@@ -348,7 +349,7 @@ impl World {
         }
     }
 
-    /// The live task of that name exits on its own.
+    /// Simulates that the live task with this name exits on its own.
     pub(super) fn report_end(&mut self, name: &str, state: TaskState) {
         let task = self
             .state
@@ -393,20 +394,20 @@ impl World {
         }
     }
 
-    /// Lets much time pass at once.
+    /// Advances the time in a single step.
     pub(super) fn skip(&mut self, time: Duration) {
         self.now += time;
         self.settle();
     }
 
-    /// A manager whose clock is behind takes over.
+    /// Simulates that a manager whose clock is behind becomes the leader.
     pub(super) fn set_back(&mut self, time: Duration) {
         self.jump(-time.as_secs().cast_signed());
         self.restart_loops();
         self.settle();
     }
 
-    /// The wall clock is set, and no time passes.
+    /// Shifts the wall clock by `seconds`, without advancing the monotonic clock.
     pub(super) fn jump(&mut self, seconds: i64) {
         self.clock_error_s += seconds;
     }
@@ -431,7 +432,7 @@ impl World {
         &self.state.cluster().unwrap().spec
     }
 
-    /// Nodes that are heard go by another fence timeout from now on.
+    /// Changes the fence timeout. Only reachable nodes adopt the new value.
     pub(super) fn set_fence_timeout(&mut self, seconds: u64) {
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         let spec = ClusterSpec { fence_timeout_ms: Some(seconds * 1_000), ..cluster.spec.clone() };
@@ -439,7 +440,7 @@ impl World {
         self.apply(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]);
     }
 
-    /// Changes the silence after which a node is declared down.
+    /// Changes the node timeout, after which an unreachable node is declared down.
     pub(super) fn set_down_limit(&mut self, seconds: u64) {
         let mut cluster = Cluster::clone(self.state.cluster().unwrap());
         let spec = ClusterSpec { down_limit_ms: seconds * 1_000, ..cluster.spec.clone() };
@@ -468,8 +469,8 @@ impl World {
         self.now
     }
 
-    /// A slot of a `stop` service never really runs twice, and no service twice on hosts that are
-    /// heard.
+    /// Checks the containers that actually run: no fenced slot runs twice, no slot has two volume
+    /// writers, and no node exceeds a service's limit of replicas per node.
     fn check_reality(&self) {
         let mut running: BTreeMap<(ServiceId, u64), Vec<TaskId>> = BTreeMap::new();
         for task_id in self.containers.keys() {
@@ -612,7 +613,7 @@ impl World {
         self.state.network_by_name(name).unwrap_or_else(|| panic!("no network {name}")).id
     }
 
-    /// The node has a WireGuard key.
+    /// Simulates that the node reports a WireGuard key.
     pub(super) fn describe_wireguard(&mut self, name: &str) {
         self.change_node(name, |node| {
             if let Some(description) = &mut node.description {
@@ -626,7 +627,7 @@ impl World {
         });
     }
 
-    /// A container on a node takes an address of a network.
+    /// Attaches a container on a node to a network, which allocates an address for it.
     pub(super) fn attach(&mut self, name: &str, node: &str, network: &str) {
         let node_id = self.node(node);
         let places = [NetworkAttachment { network_id: self.network(network), aliases: Vec::new() }];
@@ -711,8 +712,8 @@ impl World {
         format!("{}.{}", task.service_name, task.slot)
     }
 
-    /// The tasks that are wanted, by name: `web.1@a`, `web.2@-` without a node; its state if it
-    /// does not run.
+    /// Formats the wanted tasks by name, like `web.1@a`, or `web.2@-` for a task without a node.
+    /// The state is appended unless the task is running or pending.
     pub(super) fn show(&self) -> String {
         let mut shown: Vec<String> = self
             .state
@@ -736,7 +737,7 @@ impl World {
         shown.join(" ")
     }
 
-    /// Containers that really run.
+    /// Returns the number of containers that actually run.
     pub(super) fn containers(&self) -> usize {
         self.containers.len()
     }

@@ -1,4 +1,5 @@
-//! The loops keep second writers from a volume, also those that no request has brought.
+//! Tests that the loops prevent a second writer on a volume, even one that did not result from a
+//! request.
 
 use super::scripts::check;
 
@@ -19,10 +20,10 @@ fn a_second_writer_waits_until_the_first_has_gone() {
         "node a
          service db 1 volume=data one-writer
          service other 1 volume=data
-         refused other.1 may have only one writer, and that is `db.1`
+         refused other.1 may have only one writer, and `db.1` is already its writer
          update db
          wait 10
-         refused other.1 may have only one writer, and that is `db.1`
+         refused other.1 may have only one writer, and `db.1` is already its writer
          containers 1
          delete db
          = other.1@a",

@@ -71,7 +71,8 @@ pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreActi
     for volume in actions.iter_mut().filter_map(updated_volume) {
         let is_new = inputs.state.volume(volume.id).is_some_and(|stored| is_idle(stored));
         let Some(id) = volume.status.backups.wanted.filter(|_| is_new) else { continue };
-        // Of the members that are due in one pass, the first gives the id.
+        // If several volumes of a group are due in the same pass, all of them use the backup id of
+        // the first.
         let id = *ids.entry(volume.id).or_insert(id);
         let others = backed_up_with(inputs.state, volume).into_iter();
         ids.extend(others.filter(|other| is_idle(other)).map(|other| (other.id, id)));
@@ -153,7 +154,7 @@ fn record(
     mut made: MadeBackup,
 ) {
     if made.lacks_earlier {
-        // The earlier backup that a restore test has verified is out of reach, so that proof no
+        // The repository lacks the earlier backup that a restore test has verified, so that test no
         // longer counts.
         volume.status.restore_tests.last_success = None;
         volume.status.restore_tests.since = None;

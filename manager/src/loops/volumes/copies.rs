@@ -34,24 +34,29 @@ enum CopiesProblem {
     #[error(transparent)]
     Holder(#[from] UnfitNode),
     #[error(
-        "its conversion for snapshots has failed ({why}): `shoal volume move {name} {holder}` tries again now"
+        "its conversion for snapshots has failed ({why}): run `shoal volume move {name} {holder}` \
+         to try again now"
     )]
     Conversion { why: String, name: String, holder: String },
-    #[error("it gets no new copies while no service says on which nodes its data may be")]
+    #[error(
+        "no new standby copies are created, because no service defines which nodes may store its \
+         data"
+    )]
     NoService,
-    #[error("there are nodes for {found} of its {count} copies: {why}")]
+    #[error("nodes are available for only {found} of its {count} standby copies: {why}")]
     TooFewNodes { found: usize, count: usize, why: String },
 }
 
-/// Acts only while the primary node reports that it has the data. Otherwise the copies may be the
-/// only data left.
+/// Plans the volume's copies. It acts only while the primary node reports that it has the data,
+/// because otherwise the copies may be the only data left.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if inputs.is_missing(volume) {
         let name = &volume.name;
         let holder = inputs.state.node_name(volume.node_id);
         volume.status.problem = Some(format!(
-            "node `{holder}` does not have its data: use `shoal volume adopt`, `failover`, `restore` or `reset`, or have \
-             the managers forget it with `shoal volume rm --cluster {name}@{holder}`"
+            "node `{holder}` does not have the volume's data: use `shoal volume adopt`, \
+             `failover`, `restore` or `reset`, or remove the volume from the cluster state with \
+             `shoal volume rm --cluster {name}@{holder}`"
         ));
         return;
     }
@@ -69,7 +74,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     volume.status.problem = done.err().map(|err| err.to_string()).or_else(|| {
         let why = inputs.held(volume)?.freeze_problem.as_ref()?;
         Some(format!(
-            "its copies were not captured together with those of its consistency group: {why}"
+            "its standby copies were not captured together with those of its consistency group: \
+             {why}"
         ))
     });
 }
@@ -212,7 +218,8 @@ fn check_new(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), Un
     }
 }
 
-/// A node gets no data of a service that may not run on it.
+/// Checks that the node may store a copy of the volume. A node must not receive the data of a
+/// service that may not run on it.
 fn check_node(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     if node.spec.availability == Availability::Drain {
         return Err(UnfitNode::Drained { node: node.display_name() });

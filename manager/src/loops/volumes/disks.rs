@@ -27,7 +27,7 @@ impl Disks {
         self.dirty.extend(self.found.keys());
     }
 
-    /// Notes the nodes whose data a changed record accounts for, or has accounted for.
+    /// Records the nodes whose data a changed volume record refers to, before or after the change.
     pub(super) fn note(&mut self, change: &Change) {
         let places = |version: &Option<Entity>| -> Vec<(NodeId, u64)> {
             let Some(Volume { node_id, epoch, status, .. }) =

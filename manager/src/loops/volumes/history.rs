@@ -6,7 +6,7 @@ use shoal_model::cluster::level;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::history::{BackupHistory, KnownBackup, Origin};
 
-/// `stored` is the volume as it was before this pass.
+/// Updates the volume's backup catalog. `stored` is the volume as it was before this pass.
 pub(super) fn record(inputs: &Inputs<'_>, stored: &Volume, volume: &mut Volume) {
     if inputs.state.feature_level() < level::V0_2 {
         return;

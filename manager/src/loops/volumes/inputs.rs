@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Everything that a decision may look at.
+/// All the inputs that a decision about a volume may use.
 pub(super) struct Inputs<'a> {
     pub(super) state: &'a State,
     pub(super) now: Timestamp,
@@ -22,12 +22,12 @@ pub(super) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// What the node says about the volume's present epoch.
+    /// Returns the node's report about the volume's current epoch.
     pub(super) fn report(&self, volume: &Volume, node_id: NodeId) -> Option<&'a CheckedReport> {
         self.reports.get(&node_id)?.get(&volume.id).filter(|report| report.epoch == volume.epoch)
     }
 
-    /// What the primary node says, if it has the data.
+    /// Returns the primary node's report about the volume's data, if that node has the data.
     pub(super) fn held(&self, volume: &Volume) -> Option<&'a Held> {
         self.report(volume, volume.node_id)?.held.as_ref()
     }
@@ -53,7 +53,7 @@ impl<'a> Inputs<'a> {
         stored.zip(reported).is_some_and(|(stored, reported)| reported.serial < stored.serial)
     }
 
-    /// What the node says about the volume's present operation.
+    /// Returns the progress that the node reports for the volume's current operation.
     pub(super) fn progress(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Progress> {
         let (id, progress) = self.report(volume, node_id)?.operation.as_ref()?;
         (volume.status.operation.as_ref()?.id == *id).then_some(progress)

@@ -46,7 +46,7 @@ pub(super) struct VolumeLoop {
     /// may matter to them.
     copied: BTreeSet<VolumeId>,
     disks: Disks,
-    /// When volumes must be looked at again.
+    /// When each volume must be planned again.
     alarms: BTreeMap<VolumeId, Duration>,
     silence: Silence,
 }
@@ -76,7 +76,7 @@ impl VolumeLoop {
         self.dirty.extend(state.volumes_bound_to(slot_of(task)).map(|volume| volume.id));
     }
 
-    /// The volumes to look at now.
+    /// Removes and returns the volumes that are due to be planned now.
     fn take_due(&mut self, now: Duration) -> BTreeSet<VolumeId> {
         for (node_id, reports) in self.feeds.take_news() {
             self.hear(node_id, reports);
@@ -95,7 +95,8 @@ impl VolumeLoop {
     }
 }
 
-/// Decides about one volume. `failover` is its part in a failover that begins in this pass.
+/// Plans the changes to one volume. `failover` is the volume's operation in a failover that begins
+/// in this pass, if any.
 fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
     let mut volume = stored.clone();
     let mut pass = Pass::default();
@@ -258,7 +259,7 @@ impl Reconciler for VolumeLoop {
         }
         backups::take_groups_along(&inputs, &mut actions);
         actions.extend(self.disks.plan(state));
-        // A task is written in full, so this write must come before any action that changes the
+        // These updates write whole tasks, so they must come before any other action that changes a
         // task's version.
         let refenced =
             refenced.into_values().map(|it| StoreAction::Update(Object::Task(Box::new(it))));

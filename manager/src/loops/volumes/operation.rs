@@ -31,14 +31,20 @@ enum OperationError {
     Repository(#[from] RepositoryError),
     #[error(transparent)]
     Node(#[from] UnfitNode),
-    #[error("node `{holder}` is back, with newer data than the copy")]
+    #[error("node `{holder}` is back, with newer data than the standby copy")]
     HolderIsBack { holder: String },
-    #[error("node `{node}` has an older copy than it had reported; look at its age, and try again")]
+    #[error(
+        "the standby copy on node `{node}` is older than the node had reported; check its age, \
+         and try again"
+    )]
     CopyWentBack { node: String },
-    #[error("node `{node}` has a newer copy than the managers knew of; try again to take that one")]
+    #[error(
+        "the standby copy on node `{node}` is newer than the managers had recorded; try again to \
+         use the newer copy"
+    )]
     CopyIsNewer { node: String },
     #[error(
-        "tasks mount it together with volume `{name}`, which stays{}",
+        "tasks mount it together with volume `{name}`, which is not being moved{}",
         .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default()
     )]
     MateStays { name: String, why: Option<String> },
@@ -58,7 +64,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         return;
     }
     let others = mates(inputs.state, volume);
-    // Volumes that tasks mount together stop and switch together.
+    // Find the other volumes that take part in the same operation. Volumes that a task mounts
+    // together must stop and switch together.
     let is_fellow = |it: &Operation| {
         it.step < Step::Activating
             && it.target == operation.target
@@ -223,8 +230,9 @@ fn passes_over_newer_instant(inputs: &Inputs<'_>, volume: &Volume, operation: &O
     group::others(inputs.state, volume).into_iter().all(|other| newest(other) == Some(own))
 }
 
-/// An operation stops once the operation of a volume that is mounted with it has failed. A move
-/// must leave none of those volumes behind, and must not stop tasks that could not start again.
+/// Checks the volumes that are mounted together with this one. The operation stops once the
+/// operation of one of them has failed. A move must leave none of those volumes behind, and must
+/// not stop tasks that could not start again.
 fn check_company(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -288,7 +296,8 @@ fn is_staged(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     })
 }
 
-/// Whether the target says that it has all of the new data, and no task can write to the old.
+/// Whether the target reports that it has all of the new data, and no task can write to the old
+/// data.
 fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let Some(operation) = &volume.status.operation else { return false };
     let progress = inputs.progress(volume, operation.target);

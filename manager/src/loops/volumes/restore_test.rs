@@ -18,7 +18,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(3);
 /// overdue, so it doubles with each failure, up to the test period.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 
-/// How often a restore test that waits for a backup or for a node looks again.
+/// How often to recheck a restore test that is waiting for a backup or for a node.
 const WAIT_PERIOD: Duration = Duration::from_secs(2);
 
 /// How long a restore test without a node waits for the nodes whose state a new leader does not
@@ -121,7 +121,7 @@ fn advance(
             }
             Some(RestoreTestOutcome::Unfit(why)) => why.clone(),
             None if state.node(node_id).is_none_or(|node| node.is_down()) => {
-                "it does not answer".to_owned()
+                "it does not respond".to_owned()
             }
             None => return Setup::of(state, volume).map(|_| None),
         };

@@ -127,7 +127,7 @@ pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
         .filter(|standby| volume.whole_copy_on(*standby).is_some());
     let Some(standby) = inputs.newer_copy(volume).or_else(|| of_group.next()) else { return };
     volume.status.doubt = Some(Doubt::Reverted(standby));
-    let why = "a standby has newer data than the volume's node; see `shoal status`";
+    let why = "a standby copy has newer data than the volume's primary node; see `shoal status`";
     end_operation(volume, Some(why.to_owned()), inputs.now);
 }
 
@@ -161,7 +161,8 @@ pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     };
     volume.status.doubt = None;
     if std::mem::replace(&mut volume.epoch, epoch) != epoch {
-        // The data may have been replaced in the epochs between.
+        // Discard the history, because the data may have been replaced in one of the epochs that
+        // were skipped.
         forget_history(volume, epoch, inputs.now);
         preview::note_foreign_data(inputs.state, volume);
     }
@@ -176,7 +177,8 @@ pub(super) fn note_group(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// Follows what nodes do with their former data, and lets them remove what a move has left behind.
+/// Tracks the state of the volume's former data on the nodes, and allows them to remove the data
+/// that a move has left behind.
 pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let mut former = std::mem::take(&mut volume.status.former);
     let has_run =

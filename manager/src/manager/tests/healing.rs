@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::{fs, io};
 
-/// A disk that makes so many changes to its directories and no more, as if the process had died
-/// then.
+/// A disk that allows a given number of directory changes and fails all later ones, as if the
+/// process had crashed at that point.
 struct Dying(AtomicI64);
 
 impl Dying {
@@ -51,7 +51,7 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }
 
-/// Does what the daemon does, on a disk that dies after so many `changes`.
+/// Starts a manager as the daemon does, on a disk that fails after `changes` changes.
 async fn start(
     host: &Host,
     managers: &[ManagerPeer],
@@ -91,7 +91,8 @@ async fn healing_goes_on_after_a_crash_at_each_step_and_takes_one_new_id() {
     fs::write(dir.join("log-3/snapshot"), "damaged").unwrap();
     hurt.rebind().await;
 
-    // Each set of files that a crash has left gets crashes of its own.
+    // For each new set of files that a crash leaves behind, start again from the earliest crash
+    // point.
     let mut seen = BTreeSet::new();
     let mut changes = 0;
     let manager = loop {

@@ -32,7 +32,7 @@ impl Leases for Live {
     }
 }
 
-/// One node's end.
+/// One node's end of a feed.
 struct Follower {
     id: u64,
     state: NetState,
@@ -105,7 +105,7 @@ impl Fixture {
         assert!(self.term.applied(node_id(number), id, version));
     }
 
-    /// Receives and applies.
+    /// Receives a node's pending updates, and acknowledges them as applied.
     fn settle(&mut self, number: u128) {
         self.follow();
         if let Some(version) = self.receive(number) {
@@ -113,7 +113,8 @@ impl Fixture {
         }
     }
 
-    /// As [`Self::settle`], for a node that may have been removed. False: its feed has ended.
+    /// Like [`Self::settle`], for a node that may have been removed. Returns false if its feed has
+    /// ended.
     fn settle_if_open(&mut self, number: u128) -> bool {
         let id = self.followers.get(&number).map(|follower| follower.id);
         let open = id.is_some_and(|id| self.term.is_open(node_id(number), id));
@@ -565,7 +566,8 @@ proptest! {
         }
         let state = fixture.world.store.view();
         fixture.term.check_catalogue(&state);
-        // Nodes without a feed never answer; all others have applied everything.
+        // Give a live lease only to the nodes with a feed, because the others never acknowledge
+        // anything. The nodes with a feed have applied everything.
         let fed: BTreeSet<NodeId> = fixture.followers.keys().map(|number| node_id(*number)).collect();
         *fixture.live.0.lock() = fed;
         let handed_out = fixture.term.handed_out();

@@ -68,7 +68,8 @@ fn a_removed_port_is_served_until_its_last_task_is_to_stop() {
     assert_eq!(fixture.former_numbers(1), [80]);
     assert!(fixture.world.want(1, TaskState::Shutdown));
     assert_eq!(fixture.former(1), []);
-    // Its open connections still need a route to its node.
+    // The stopping task keeps its targets, because its open connections still need a route to its
+    // node.
     assert_eq!(fixture.targets(1), Some(vec![(80, 8080)]));
 }
 

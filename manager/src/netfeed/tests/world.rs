@@ -45,7 +45,8 @@ impl World {
         Self { store: Store::new(), index: 0 }
     }
 
-    /// False: the entry was refused, and nothing has changed.
+    /// Applies one entry. Returns false if the store rejected it, in which case nothing has
+    /// changed.
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) -> bool {
         self.index += 1;
         let time = Timestamp(1);
@@ -55,7 +56,7 @@ impl World {
         }
     }
 
-    /// An entry that must be taken.
+    /// Applies an entry that the store must accept, and returns its version.
     pub(super) fn ok(&mut self, actions: Vec<StoreAction>) -> Version {
         self.index += 1;
         let time = Timestamp(1);
@@ -294,7 +295,7 @@ pub(super) fn attachment(number: u128, network: u128, node: u128) -> StoreAction
     })))
 }
 
-/// The route of a service, which asks the service `guard` about each request.
+/// Returns a route for the service. If `guard` is set, that service authenticates each request.
 pub(super) fn route(number: u128, guard: Option<u128>) -> RouteSpec {
     let mut route = RouteSpec::new(format!("site{number}.test").parse().unwrap(), 80);
     route.options.forward_auth = guard.map(|guard| ForwardAuth {

@@ -1,5 +1,5 @@
-//! An address of a network has one owner among tasks, containers and services; one of the mesh has
-//! one node.
+//! Each address in a network belongs to at most one task, container or service. Each mesh address
+//! belongs to at most one node.
 
 use crate::networks::{address_owner, held_endpoints};
 use crate::state::State;

@@ -20,7 +20,10 @@ pub(super) fn check(state: &State) -> Vec<String> {
         let way_out = state.ipv6_way_out(task).filter(|_| held.len() > wanted.len());
         let networks = wanted.iter().map(|attachment| attachment.network_id).chain(way_out);
         if !held.is_empty() && !networks.eq(held.iter().map(|endpoint| endpoint.network_id)) {
-            broken.push(format!("task `{}` is not where its spec says", task.id));
+            broken.push(format!(
+                "the endpoints of task `{}` are not in the networks of its spec",
+                task.id
+            ));
         }
     }
     for attachment in state.attachments() {

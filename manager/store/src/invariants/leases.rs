@@ -1,4 +1,4 @@
-//! Blocks of one network overlap nowhere, lie in its subnet, and hold no virtual IP.
+//! The address blocks of a network never overlap, lie within its subnet, and contain no virtual IP.
 
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(super) fn check(state: &State) -> Vec<String> {
         for vip in vips.filter(|vip| vip.network_id == network.id) {
             let below = blocks.range(..=vip.ipv4.to_bits()).next_back();
             if below.is_some_and(|(_, (last, _))| *last >= vip.ipv4.to_bits()) {
-                broken.push(format!("{} is leased and virtual", vip.ipv4));
+                broken.push(format!("{} is both leased to a node and a virtual IP", vip.ipv4));
             }
         }
     }

@@ -12,7 +12,7 @@ pub(super) fn check(state: &State) -> Vec<String> {
         }
         let node = task.node_id.and_then(|id| state.node(id));
         if holds_node(task) && node.is_none() {
-            broken.push(format!("task `{}` holds a node that has left", task.id));
+            broken.push(format!("task `{}` is assigned to a node that has left", task.id));
         }
     }
     for service in state.services().filter(|service| !service.pending_delete) {
@@ -23,8 +23,10 @@ pub(super) fn check(state: &State) -> Vec<String> {
     for stack in state.stacks() {
         for version in stack.versions().filter(|version| !state.has_parts_of(&stack.name, version))
         {
-            broken
-                .push(format!("version {} of stack `{}` lacks parts", version.number, stack.name));
+            broken.push(format!(
+                "version {} of stack `{}` has missing parts",
+                version.number, stack.name
+            ));
         }
     }
     broken

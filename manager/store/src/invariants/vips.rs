@@ -1,5 +1,5 @@
-//! A service has at most one virtual IP per network, in a network that is there; a port that is
-//! published on every node is published by one service.
+//! A service has at most one virtual IP per network, and that network exists. A port that is
+//! published on every node belongs to only one service.
 
 use crate::networks::clash;
 use crate::state::State;

@@ -19,7 +19,7 @@ pub(super) fn check(state: &State) -> Vec<String> {
                 broken.push(format!("{slot:?} is bound to `{other}` and `{}`", volume.id));
             }
             if state.service(slot.service_id).is_none() {
-                broken.push(format!("`{}` is bound to a service that is gone", volume.id));
+                broken.push(format!("`{}` is bound to a service that no longer exists", volume.id));
             }
         }
     }
@@ -58,7 +58,7 @@ fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> 
         ),
         (
             status.copies.iter().any(|copy| copy.node_id == volume.node_id),
-            "has a copy on its primary node",
+            "has a standby copy on its primary node",
         ),
         (
             state.name_rival(volume.node_id, &volume.name).is_some(),

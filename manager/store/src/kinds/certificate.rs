@@ -25,7 +25,7 @@ impl State {
         secret.spec.kind == SecretKind::Secret && names.any(|name| name == secret.spec.name)
     }
 
-    /// The certificate for a host, written as it is in routes.
+    /// Returns the certificate for `host`, which must be spelled as it is in routes.
     pub fn certificate_by_name(&self, host: &str) -> Option<&Certificate> {
         self.tables.certificates.by_name(Name::in_cluster(host)).map(|found| &**found)
     }

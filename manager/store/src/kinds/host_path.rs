@@ -19,7 +19,7 @@ impl Indexed for HostPath {
 impl Rules for HostPath {}
 
 impl State {
-    /// What is known of a path.
+    /// Returns the record of a host path.
     pub fn host_path_at(&self, path: &str) -> Option<&Arc<HostPath>> {
         self.host_paths().find(|record| record.is_at(path))
     }

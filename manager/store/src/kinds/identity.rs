@@ -151,7 +151,8 @@ impl State {
         })
     }
 
-    /// The rights of the user who has logged in with `credential`. `None` is root.
+    /// Returns the permissions of the user who has logged in with `credential`. A `credential` of
+    /// `None` means root.
     ///
     /// # Errors
     /// As [`Self::login`].

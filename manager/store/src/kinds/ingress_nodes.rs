@@ -1,4 +1,4 @@
-//! The object with the ingress nodes that are in service.
+//! The stored object that lists the ingress nodes that are in service.
 
 use crate::rules::Rules;
 use crate::state::State;
@@ -12,7 +12,8 @@ impl Indexed for Entrance {}
 impl Rules for Entrance {}
 
 impl State {
-    /// A floating IP that can't be moved without this secret.
+    /// Returns a floating IP whose provider settings use this secret, if any. That IP can't be
+    /// moved without the secret.
     pub fn floating_secret_user(&self, secret: &Secret) -> Option<IpAddr> {
         let is_needed =
             |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;

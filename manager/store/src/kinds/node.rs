@@ -168,7 +168,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Raft ids are never given out twice.
+    /// Raises the cluster's last Raft id to this manager's id if that is higher, so that no Raft id
+    /// is ever allocated twice.
     fn note_raft_id(&mut self, manager: &ManagerStatus) {
         let Some(cluster) = self.state.cluster() else {
             return;
@@ -193,8 +194,8 @@ impl Transaction<'_> {
     }
 }
 
-/// A Raft id or a mesh address that is new to the node must be one that the cluster could have
-/// given to it.
+/// Checks that a node's new Raft id or mesh address is one that the cluster could have allocated to
+/// it.
 fn check_allocations(state: &State, node: &Node, before: Option<&Node>) -> Result<(), Rejection> {
     let raft_id = |node: &Node| node.manager.as_ref().map(|manager| manager.raft_id.0);
     if raft_id(node) != before.and_then(raft_id)

@@ -15,8 +15,8 @@ impl Indexed for Secret {
         Some(Name::among(self.spec.kind, &self.spec.name))
     }
 
-    /// Resets the cached translation of Traefik's labels for a config, because any config may be
-    /// one of Traefik's files.
+    /// If this is a config, resets the cached translation of Traefik's labels, because any config
+    /// may be one of Traefik's files.
     fn add_to(&self, indexes: &mut Indexes) {
         if self.spec.kind == SecretKind::Config {
             indexes.translation = LazyTranslation::default();
@@ -47,7 +47,7 @@ impl Rules for Secret {
         if rolls && transaction.state.secret_users(self.id).any(is_behind) {
             return Err(invalid(
                 ObjectKey::Secret(self.id),
-                "a service would miss the new version",
+                "a service would not be updated to the new version",
             ));
         }
         Ok(())

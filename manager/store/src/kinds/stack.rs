@@ -19,7 +19,7 @@ impl Indexed for Stack {
 impl Rules for Stack {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
         if self.expiry.is_some() != before.expiry.is_some() {
-            return Some("only a stack that was created with an expiry has one");
+            return Some("an expiry can't be added to or removed from an existing stack");
         }
         (self.name != before.name).then_some("its name can't change")
     }
@@ -68,7 +68,8 @@ impl Indexed for StackVariables {
 
 impl Rules for StackVariables {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {
-        (self.stack != before.stack).then_some("their stack can't change")
+        (self.stack != before.stack)
+            .then_some("the stack that the variables belong to can't change")
     }
 }
 

@@ -99,8 +99,8 @@ impl Rules for Task {
             before.map_or_else(|| shared_spec(state, self), |before| Arc::clone(&before.spec));
     }
 
-    /// A task's resources are free only after its node has proved that it stopped, or has left the
-    /// cluster.
+    /// Returns why the task can't be deleted yet, if there is a reason. Its resources are free only
+    /// after its node has proved that it stopped, or has left the cluster.
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
         let node_known = self.node_id.is_some_and(|id| state.node(id).is_some());
         (holds_node(self) && node_known).then_some("its node has not reported that it stopped")
@@ -215,7 +215,7 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
         return Err(invalid(key, "the desired state only moves forward"));
     }
     if (task.is_given_up, task.skips_draining) != (before.is_given_up, before.skips_draining) {
-        return Err(invalid(key, "only the store records that it is given up"));
+        return Err(invalid(key, "only the store may mark a task as given up"));
     }
     let binds = before.status.state < TaskState::Assigned
         && task.status.state >= TaskState::Assigned
@@ -231,7 +231,10 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
 fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
     let is_armed = state.volumes_of(task).any(|volume| volume.status.is_failover_armed);
     if is_armed && holds_node(task) && task.on_partition != OnPartition::Stop {
-        return Err(invalid(ObjectKey::Task(task.id), "its volume needs it to be fenced"));
+        return Err(invalid(
+            ObjectKey::Task(task.id),
+            "it must be fenced, because its volume has automatic failover",
+        ));
     }
     Ok(())
 }

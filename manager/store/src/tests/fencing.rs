@@ -1,4 +1,4 @@
-//! Tasks that are given up, and the rule that a fenced slot has one task that may run.
+//! Tests of abandoned tasks, and of the rule that only one task of a fenced slot may run.
 
 use super::fixture::{Log, create_task, desire, report, task};
 use shoal_model::cluster::level;
@@ -17,7 +17,8 @@ fn node_is(state: NodeState) -> StoreAction {
     StoreAction::SetNodeStatus { node_id: NodeId::from_bits(1), status, description: None }
 }
 
-/// Task 1 runs on node 1, and task 2 is prepared in the same slot.
+/// Returns a log in which task 1 runs on node 1, and task 2 waits in the same slot with the desired
+/// state `Ready`.
 fn slot_at(feature_level: u32) -> Log {
     let mut log = Log::with_nodes();
     log.ok(vec![StoreAction::RaiseFeatureLevel(feature_level), fenced(1, TaskState::Running)]);

@@ -1,4 +1,4 @@
-//! Objects for tests, and a state that is changed by entries only.
+//! Test objects, and a state that is changed only by applying log entries.
 
 use crate::snapshot::{self, Importer};
 use crate::{Change, State};
@@ -19,10 +19,10 @@ use std::sync::Arc;
 
 pub(super) use shoal_model::testing::status;
 
-/// CPU of every node: two.
+/// The CPU capacity of every test node: two CPUs.
 pub(super) const NODE_NANO_CPUS: i64 = 2_000_000_000;
 
-/// A state and the log that made it.
+/// A state and the log entries that produced it.
 #[derive(Default)]
 pub(super) struct Log {
     pub(super) state: State,
@@ -58,7 +58,7 @@ impl Log {
         }
     }
 
-    /// A cluster, a service 1 and nodes 1 and 2 that take tasks.
+    /// Creates a cluster with service 1, and with nodes 1 and 2, which accept tasks.
     pub(super) fn with_nodes() -> Self {
         let mut log = Self::default();
         log.ok(vec![
@@ -70,7 +70,8 @@ impl Log {
         log
     }
 
-    /// As [`Self::with_nodes`], and network 1, of which nodes 1 and 2 have leased some.
+    /// Like [`Self::with_nodes`], and also creates network 1, in which nodes 1 and 2 each lease an
+    /// address block.
     pub(super) fn with_network() -> Self {
         let mut log = Self::with_nodes();
         log.ok(vec![
@@ -91,7 +92,8 @@ impl Log {
         assigned_at(self.assign(task, node), endpoints.collect())
     }
 
-    /// Assigns a task from its newest version, with ids for every volume that it could need.
+    /// Returns an action that assigns the current version of a task to a node, with ids for every
+    /// volume that the task could need.
     pub(super) fn assign(&self, task: u128, node: u128) -> StoreAction {
         let stored = self.task(task);
         let new_volumes = stored
@@ -268,7 +270,7 @@ pub(super) fn lease(network: u128, node: u128, blocks: &[&str]) -> AddressLease 
     }
 }
 
-/// An endpoint of a network of [`network`].
+/// An endpoint in a network created by [`network`].
 pub(super) fn endpoint(id: u128, address: &str) -> Endpoint {
     let ipv4 = address.parse().unwrap();
     Endpoint {

@@ -1,4 +1,4 @@
-//! A snapshot as 0.1.0 wrote it. The file never changes.
+//! Golden test of a snapshot written by version 0.1.0. The snapshot file must never change.
 
 use super::fixture::{
     Log, attachment, bytes, copy_through_snapshot, create, create_task, desire, lease, network,

@@ -78,7 +78,7 @@ fn a_service_names_a_secret_by_its_real_name() {
     log.ok(user("pw"));
 }
 
-/// The action is refused for `reason`.
+/// Asserts that the action is rejected with `reason`.
 fn check(reason: &str, action: fn(&mut Log) -> StoreAction) {
     let mut log = Log::with_network();
     let action = action(&mut log);

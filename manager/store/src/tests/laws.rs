@@ -1,4 +1,4 @@
-//! Laws that hold for every log: random entries, sensible and senseless ones.
+//! Property tests that must hold for every log, run on random entries, both valid and invalid.
 
 use super::fixture::{
     Log, assigned_at, attachment, bytes, bytes_but_version, cluster, copy_through_snapshot, create,
@@ -17,7 +17,8 @@ use shoal_model::{
     RaftNodeId, ServiceId, StackId, TaskId, TaskState, Timestamp, Version, VolumeId,
 };
 
-/// An action before it is made concrete: small numbers, so that actions meet the same objects.
+/// The random input from which an action is built. Its numbers are small, so that different actions
+/// often touch the same objects.
 #[derive(Debug, Clone)]
 struct Draft {
     kind: u8,
@@ -71,7 +72,8 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
     }
 }
 
-/// Stages a part, commits a version or removes either.
+/// Builds a stack action that stages a piece of a version, commits a version, or removes one of the
+/// two.
 fn stack_action(state: &State, draft: &Draft) -> StoreAction {
     let deployment_id = DeploymentId::from_bits((draft.a % 2).into());
     let index = u32::from(draft.b % 2);
@@ -154,7 +156,8 @@ fn address(draft: &Draft) -> String {
     format!("10.1.0.{}", 2 + draft.a + 10 * (draft.b % 4))
 }
 
-/// Makes or changes a lease of network 1: small blocks that meet those of other nodes.
+/// Builds an action that creates or changes a lease in network 1. The address blocks are small, and
+/// may collide with those of other nodes.
 fn lease_action(state: &State, draft: &Draft) -> StoreAction {
     let blocks = [
         &["10.1.0.0/28"][..],
@@ -224,8 +227,8 @@ fn assign(state: &State, draft: &Draft) -> StoreAction {
     }
 }
 
-/// Writes an object back, sometimes from a version that was never there, sometimes with a state
-/// that goes back.
+/// Builds an update of a stored object. Some updates are deliberately invalid: they use a version
+/// that never existed, or move a task's state backwards.
 fn update(state: &State, draft: &Draft) -> StoreAction {
     let Some(entity) = state.get(key(draft)) else {
         return desire(draft.a.into(), TaskState::Remove);
@@ -315,7 +318,8 @@ proptest! {
         for (index, entry) in (1..).zip(&log.entries) {
             let (_, changes) = state.apply(index, entry);
             for change in changes {
-                // An entry may remove a task and make another one of the same id.
+                // Skip objects that this entry creates, because one entry may remove a task and
+                // create another with the same id.
                 let made = |action: &StoreAction| {
                     matches!(action, StoreAction::Create(object) if object.key() == change.key)
                 };

@@ -1,4 +1,4 @@
-//! Tests of the store: its rules one by one, and its laws under random logs.
+//! Tests of the store: unit tests for each rule, and property tests over random logs.
 
 mod fencing;
 mod fixture;

@@ -34,7 +34,7 @@ fn remove(key: ObjectKey) -> StoreAction {
     StoreAction::Remove { key, version: None }
 }
 
-/// The lease as it is stored, with other blocks.
+/// Returns an action that replaces the address blocks of the node's stored lease.
 fn change_lease(log: &Log, node: u128, blocks: &[&str]) -> StoreAction {
     let stored = log.state.lease(BACKEND, NodeId::from_bits(node)).unwrap();
     let mut changed = lease(1, node, blocks);

@@ -26,7 +26,8 @@ fn the_upgrade_records_the_stacks_once_and_changes_nothing_else() {
     let versions = |state: &State| Vec::from_iter(state.entities().map(|entity| *entity.meta()));
     assert_eq!(versions(&log.state), versions(&before));
 
-    // A manager that has the old state from a snapshot arrives at the same bytes.
+    // A manager that loads the old state from a snapshot and applies the same entry must reach a
+    // byte-identical state.
     let mut other = copy_through_snapshot(&before);
     other.apply(log.state.version().0, log.entries.last().unwrap());
     assert_eq!(bytes(&other), bytes(&log.state));
@@ -53,8 +54,8 @@ fn below_the_level_of_records_the_label_counts() {
     assert_eq!((&web.stack, web.stack()), (&RecordedStack::Pending, Some("bank")));
 }
 
-/// A service with a task that makes its own volume and an external one, a network, and a volume
-/// that nothing mounts. Neither the task nor a volume has a label.
+/// Adds the stack `shop`: a service, a task that mounts one volume of the stack and one external
+/// volume, a network, and an unused volume. Neither the task nor the volumes have a stack label.
 fn add_shop(log: &mut Log) {
     let mut web = service(WEB.bits(), "shop_web");
     web.spec.labels = labels("shop");
@@ -73,7 +74,7 @@ fn add_shop(log: &mut Log) {
     log.ok(vec![assignment]);
 }
 
-/// Changes the label of the service, and asks for another record too.
+/// Updates the service's stack label, and also tries to change its recorded stack.
 fn relabel(log: &mut Log, stack: &str) {
     let mut web = Service::clone(log.state.service(WEB).unwrap());
     (web.spec.labels, web.stack) = (labels(stack), RecordedStack::of(Some(stack)));

@@ -341,7 +341,7 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
     }
     log.ok(at(&log, Step::Activating, new, 2));
     let old_data = log.refused(vec![log.assign(2, 1)]);
-    assert!(old_data.to_string().contains("kept closed"), "{old_data}");
+    assert!(old_data.to_string().contains("is blocked by volume"), "{old_data}");
     assert_eq!(check_invariants(&log.state), []);
 }
 

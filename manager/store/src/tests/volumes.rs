@@ -1,5 +1,5 @@
-//! The rules for primary nodes and writers, each at its edge. The states are made by hand, because
-//! the loops never ask for most of what these rules refuse.
+//! Edge cases of the rules for primary nodes and writers. The states are built by hand, because the
+//! control loops never propose most of the changes that these rules reject.
 
 use super::fixture::{self, Log, with_volume};
 use crate::rules::Rules as _;
@@ -147,14 +147,14 @@ fn bound(volume: Volume) -> Volume {
     Volume { bound_slots: [SLOT].into(), ..volume }
 }
 
-/// `data` on its way from node 1 to node 2.
+/// The volume `data` while it is being moved from node 1 to node 2.
 fn moving(step: Step) -> Volume {
     let mut data = volume(1, "data", 1);
     data.status.operation = Some(fixture::operation(DataSource::Holder, node(2), step));
     data
 }
 
-/// `data` on node 1 with automatic failover.
+/// The volume `data` on node 1, with automatic failover.
 fn armed() -> Volume {
     let mut data = bound(volume(1, "data", 1));
     data.policy.copies = Some(CopyPolicy {
@@ -168,7 +168,7 @@ fn armed() -> Volume {
     data
 }
 
-/// A new task that wants to write `data`.
+/// A new task that mounts the volume `data` for writing.
 fn writer(slot: u64) -> Task {
     with_volume(fixture::task(2, slot), "data")
 }
@@ -189,7 +189,7 @@ fn user(volumes: &[&Volume]) -> Task {
     task
 }
 
-/// Three workers and a service, with objects that no rule has checked.
+/// Builds a state with three workers, a service and the given objects, without validating them.
 fn state_with(volumes: &[&Volume], tasks: &[&Task]) -> State {
     let mut state = Log::with_nodes().state;
     let nodes = (1..=3).map(|number| Entity::Node(Arc::new(fixture::node(number))));

@@ -1,4 +1,4 @@
-//! The queue of changes.
+//! Tests of the queue that delivers changes to watchers.
 
 use super::fixture::{cluster, create};
 use crate::handle::WATCH_BATCHES_MAX;

@@ -1,4 +1,4 @@
-//! What a user can do with the update of a service.
+//! The actions with which a user controls a service's update.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub enum Steering {
     RollBackTo(u64),
     /// Runs a scheduled job now.
     Run {
-        /// Random, so that a repeated request makes one run.
+        /// A random request id, so that a repeated request starts only one run.
         request: u64,
     },
     /// Rolls the version of a canary out to all tasks.

@@ -25,7 +25,7 @@ pub(super) enum Failure {
     Connection(#[from] io::Error),
     #[error("no HTTP response")]
     NoResponse,
-    #[error("the answer is not HTTP")]
+    #[error("the response is not HTTP")]
     NotHttp,
     #[error("HTTP status {0}")]
     Status(u16),
@@ -129,7 +129,8 @@ async fn skip(answer: &mut (impl AsyncBufRead + Unpin), bytes: u64) -> Result<()
     if skipped == bytes { Ok(()) } else { Err(Failure::Incomplete) }
 }
 
-/// The next line, in lower case and without its end; `None` if no whole line is left.
+/// Reads the next line, in lower case and without its line ending. Returns `None` if no complete
+/// line is left.
 async fn read_line(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Option<String>> {
     let mut line = Vec::new();
     answer.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await?;
@@ -141,8 +142,8 @@ async fn read_line(answer: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Optio
 mod tests {
     use super::*;
 
-    /// The result for a server that sends `answer` at once. It closes the connection if that ends
-    /// with `$`.
+    /// Returns the probe's result for a server that sends `answer` immediately. A trailing `$` in
+    /// `answer` makes the server close the connection afterwards.
     async fn result_of(answer: &str) -> String {
         let (client, mut server) = tokio::io::duplex(answer.len() + 100);
         server.write_all(answer.trim_end_matches('$').as_bytes()).await.unwrap();

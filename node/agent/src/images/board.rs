@@ -1,4 +1,4 @@
-//! Chooses which piece to request from which peer. Pure.
+//! Chooses which piece of an image to request from which peer. This module performs no I/O.
 //!
 //! A manifest contains no hashes for individual pieces. So for each blob, one origin (a node with
 //! the whole image or registry access) supplies them, and is called the blob's voucher. A piece is
@@ -17,8 +17,9 @@ pub(super) const ASKED_PER_PEER_MAX: usize = 4;
 const BAND_PIECES: u32 = 32;
 /// How many pieces are considered for each request.
 const WINDOW_PIECES: usize = 64;
-/// How long a piece that a relay offers is requested only from relays. Also how long a voucher may
-/// lag behind another origin before that origin becomes a voucher too.
+/// How long a piece is requested only from relays (nodes that are still downloading the image)
+/// after a relay offers it. Also how long a blob's voucher may lag behind another origin before
+/// that origin becomes a voucher too.
 const GRACE_MS: u64 = 1_000;
 /// How long a peer is not asked for a piece again after it has refused that piece.
 const TAKEN_PAUSE_MS: u64 = 150;
@@ -66,7 +67,8 @@ pub(super) struct Ask {
     pub(super) peer: NodeId,
     pub(super) piece: Piece,
     pub(super) hash: PieceHash,
-    /// Whether no relay has the piece.
+    /// Whether the piece is requested from an origin, because no relay (a node that is still
+    /// downloading the image) provides it.
     pub(super) scarce: bool,
 }
 
@@ -114,7 +116,8 @@ impl Board {
         self.done.insert(piece);
     }
 
-    /// Records the end of a request. `turn` is `None` if there was no answer.
+    /// Records the end of a piece request. `turn` is the peer's reply, or `None` if the peer did
+    /// not respond.
     pub(super) fn answered(&mut self, ask: Ask, turn: Option<PieceReply>, now_ms: u64) {
         if let Some(peer) = self.peers.get_mut(&ask.peer) {
             peer.asked = peer.asked.saturating_sub(1);
@@ -188,8 +191,8 @@ impl Board {
         Some(ask)
     }
 
-    /// Returns the least busy node from which to request a piece. Relays are preferred, to save the
-    /// origins' bandwidth.
+    /// Returns a request for the piece to the least busy node that offers it. Relays (nodes that
+    /// are still downloading the image) are preferred, to save the origins' bandwidth.
     fn best(&self, piece: Piece, slot: &Slot, hash: PieceHash, now_ms: u64) -> Option<Ask> {
         let mut relayed_ms = u64::MAX;
         let mut least = None;
@@ -220,8 +223,8 @@ impl Board {
         vouchers.find_map(|voucher| slot.bids.iter().find(|bid| bid.peer == *voucher))
     }
 
-    /// Makes an origin a voucher for a blob that has no voucher left, or whose vouchers do not keep
-    /// up.
+    /// Chooses an origin as the voucher (the source of trusted piece hashes) for each blob that has
+    /// no voucher left, or whose vouchers lag behind.
     fn choose_vouchers(&mut self, now_ms: u64) {
         let mut slots = self.offered.iter().take(WINDOW_PIECES);
         let new = slots.find_map(|(piece, slot)| {

@@ -37,7 +37,7 @@ impl ImageController {
         Self { engine, options, idle: Mutex::default(), outdated: Notify::new() }
     }
 
-    /// Notes that a task is about to use the image with this manifest.
+    /// Removes the image with this manifest from the idle list, because a task is about to use it.
     pub(super) fn touch(&self, manifest: &Digest) {
         self.idle.lock().remove(manifest);
         self.outdated.notify_one();
@@ -116,7 +116,7 @@ impl ImageController {
         self.engine.image_store().disk_percent().is_some_and(|used| used > u64::from(percent))
     }
 
-    /// Takes the images that the leader has just reported as idle, and removes those that are due
+    /// Records the images that the leader has just reported as idle, and removes those that are due
     /// for removal.
     pub(super) async fn clean(&self, called: &[(Digest, Need)]) {
         let mut idle = self.note(called);
@@ -151,7 +151,9 @@ impl ImageController {
             let image = name.familiar();
             match self.engine.image_remove(&image, how).await {
                 Ok(_) => tracing::info!(image, "an idle image was removed"),
-                Err(err) => tracing::debug!(image, err = %chain(&err), "an idle image stays"),
+                Err(err) => {
+                    tracing::debug!(image, err = %chain(&err), "failed to remove an idle image")
+                }
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Removes the releases and build caches that the leader repeatedly reports as unused, and more of
-//! them when disk space is low. See docs/reference/disk.md.
+//! Removes the images of old releases and the build caches that the leader repeatedly reports as
+//! unused. More is removed when disk space is low. See docs/reference/disk.md.
 //!
 //! Expiry does not depend on a clock. It counts only the clean-up rounds in which a leader
 //! responded, and the count is not persisted. So a node that was down, partitioned or restored
@@ -23,16 +23,18 @@ use std::time::Duration;
 /// The minimum time for which a built image is kept, regardless of the settings, so that it can be
 /// deployed. On a full disk, no unused item is kept longer than this.
 const GRACE: Duration = Duration::from_hours(1);
-/// The shortest time between two rounds of clean-up. The period is the time for which images are
-/// kept, clamped between this and `PERIOD_MAX`.
+/// The minimum interval between two clean-up rounds. The interval is the image retention time,
+/// clamped between this value and `PERIOD_MAX`.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_mins(10);
 /// How long a node that is low on disk space waits for the leader's response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The steps, cache mounts and kept contexts of stacks in this node's build cache.
+/// Access to the stacks' entries in this node's build cache: cached steps, cache mounts and
+/// retained build contexts.
 pub trait StackCaches: Send + Sync {
-    /// The stacks that have entries, each with the time at which one was last used.
+    /// Returns the stacks that have cache entries, each with the time at which any of its entries
+    /// was last used.
     fn list(&self) -> BoxFuture<'_, BTreeMap<String, Timestamp>>;
 
     /// Removes the entries of `stack` that were not used after `used`.
@@ -51,7 +53,7 @@ enum Item {
     Cache { stack: String, used: Timestamp },
 }
 
-/// What the leader has said about an item so far.
+/// The accumulated state of the leader's responses about one item.
 #[derive(Clone, Copy, Default)]
 struct Outcomes {
     was_needed: bool,
@@ -60,7 +62,7 @@ struct Outcomes {
     left_over: Option<Duration>,
 }
 
-/// The leader's answers about all items. Pure.
+/// The accumulated state of the leader's responses about all items. It performs no I/O.
 #[derive(Default)]
 struct Tally(BTreeMap<Item, Outcomes>);
 
@@ -86,16 +88,16 @@ impl Tally {
     }
 }
 
-/// What the leader says about the items of this node.
+/// The leader's evaluation of this node's images and build caches.
 #[derive(Default)]
 struct Evaluation {
-    /// All of the node's items, and whether each is left over.
+    /// All of the node's items, and whether each is unused.
     items: Vec<(Item, bool)>,
     /// See [`StackLeftovers::expendable`].
     expendable: Vec<Item>,
 }
 
-/// The clean-up of one node.
+/// Removes one node's unused images and build caches.
 pub(super) struct Sweeper {
     engine: EngineHandle,
     keep: Duration,
@@ -108,7 +110,7 @@ impl Sweeper {
         Self { engine, keep, making_space: tokio::sync::Mutex::default(), caches: OnceLock::new() }
     }
 
-    /// Never returns.
+    /// Runs the periodic clean-up. Never returns.
     pub(super) async fn run(&self, link: &Link, controller: &ImageController) {
         let period = self.keep.clamp(PERIOD_MIN, PERIOD_MAX);
         let mut tally = Tally::default();
@@ -117,7 +119,7 @@ impl Sweeper {
             let answer = match self.ask(link).await {
                 Ok(answer) => answer.items,
                 Err(err) => {
-                    tracing::debug!(%err, "failed to ask the leader for stacks' leftovers");
+                    tracing::debug!(%err, "failed to query the leader for the leftovers of stacks");
                     continue;
                 }
             };
@@ -128,13 +130,14 @@ impl Sweeper {
         }
     }
 
-    /// Removes the unused build cache and then old releases, until the disk is at its low mark.
+    /// Frees disk space by removing the unused build cache and then the images of old releases,
+    /// until disk usage falls to the low watermark.
     pub(super) async fn make_space(&self, link: Option<&Link>, controller: &ImageController) {
         let _alone = self.making_space.lock().await;
         self.clear_caches().await;
         let Some(link) = link.filter(|_| !controller.has_space()) else { return };
         let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, self.ask(link)).await else {
-            tracing::debug!("failed to ask the leader for unused releases");
+            tracing::debug!("failed to query the leader for unused releases");
             return;
         };
         for item in answer.expendable {
@@ -163,7 +166,11 @@ impl Sweeper {
                 && info.state.status == ContainerStatus::Exited
                 && let Err(err) = self.engine.remove(&info.id.to_string(), how).await
             {
-                tracing::debug!(container = info.name, err = %chain(&err), "an ended task stays");
+                tracing::debug!(
+                    container = info.name,
+                    err = %chain(&err),
+                    "failed to remove the container of an exited task"
+                );
             }
         }
     }
@@ -174,17 +181,17 @@ impl Sweeper {
         }
     }
 
-    /// Records locally which images are releases, because the leader knows only the releases that
-    /// are still in a history.
+    /// Records on this node which images belong to releases, because the leader knows only the
+    /// releases that are still in a version history.
     pub(super) async fn note_releases(&self, needs: Needs) {
         let store = self.engine.image_store().clone();
         if let Ok(Err(err)) = blocking(move || store.note_releases(&needs.images)).await {
-            tracing::debug!(err = %chain(&err), "failed to note the images of services");
+            tracing::debug!(err = %chain(&err), "failed to record the images of services");
         }
     }
 
-    /// Asks the leader which of this node's images and build caches are left over. A node that has
-    /// none sends no request.
+    /// Asks the leader which of this node's images and build caches are unused. No request is sent
+    /// if the node has no such images or caches to check.
     async fn ask(&self, link: &Link) -> Result<Evaluation, RpcError> {
         let store = self.engine.image_store().clone();
         let (images, releases) = blocking(move || (store.stack_images(), store.releases())).await?;
@@ -229,12 +236,15 @@ impl Sweeper {
         if !is_unchanged || self.engine.image_store().is_in_use(id) {
             return;
         }
-        // Only force removes an image with several tags. It still leaves one that has a child or a
-        // running container.
+        // Use force, because an image with several tags can't be removed otherwise. Even with
+        // force, the engine keeps an image that has a child image or a running container.
         let how = Removal { force: true, keep_parents: true, ..Removal::default() };
         match self.engine.image_remove(&image, how).await {
             Ok(_) => tracing::info!(image, "the image of an old release was removed"),
-            Err(err) => tracing::debug!(image, err = %chain(&err), "an old release stays"),
+            Err(err) => {
+                tracing::debug!(image, err = %chain(&err), "failed to remove the image of an old \
+                     release")
+            }
         }
     }
 }
@@ -243,9 +253,9 @@ impl Sweeper {
 mod tests {
     use super::*;
 
-    /// Each character is the answer of one round of half an hour: `n` for needed, `l` for left
-    /// over, and `L` for left over after a new build. Returns the first round after which the item
-    /// is due.
+    /// Returns the first clean-up round after which the item is due for removal. Each character of
+    /// `answers` is the leader's response in one half-hour round: `n` for needed, `l` for unused,
+    /// and `L` for unused after a new build.
     fn due_after(answers: &str, keep_hours: u64) -> Option<usize> {
         let mut tally = Tally::default();
         let mut builds = 0;

@@ -16,7 +16,8 @@ use tokio::runtime::Handle;
 
 /// The timeout for delivering a request, or for receiving the beginning of a piece.
 pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
+/// The timeout for the leader's response. A new leader may first wait for the nodes to send their
+/// image lists.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A node's connections and runtimes while it is in a cluster.
@@ -30,7 +31,7 @@ pub struct Link {
     pub bulk: Arc<dyn Connector>,
     /// The runtime of the bulk port. All work on it ends when the port closes.
     pub transfers: Handle,
-    /// Returns the managers, the last leader first.
+    /// Returns the known managers, starting with the most recent leader.
     pub managers: Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>,
 }
 
@@ -87,7 +88,7 @@ pub(super) fn stopping() -> RpcError {
     unavailable("the node is leaving its cluster, or stopping")
 }
 
-/// Runs file work off the runtime's threads.
+/// Runs blocking file I/O outside the async runtime's worker threads.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RpcError> {

@@ -1,4 +1,5 @@
-//! Images in a cluster, as one node sees them. See docs/explanations/images-in-a-cluster.md.
+//! A node's side of image distribution within a cluster. See
+//! docs/explanations/images-in-a-cluster.md.
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
 //! * `transfer` and `sources` download an image, `serve` and `piece_store` upload it to other

@@ -16,7 +16,7 @@ const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for the leader's response when this node has itself created an image with the name.
 const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Longest wait for the leader to name the nodes' architectures.
+/// The timeout for the leader's response that lists the nodes' architectures.
 const ARCHITECTURES_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn made_here(
@@ -47,7 +47,8 @@ pub(super) async fn claims_to_pin(
     Ok(Some(naming))
 }
 
-/// Returns this manager's own image, unless another node has made a newer one.
+/// Resolves `name` to this manager's `own` image, unless another node has created a newer image
+/// with that name.
 pub(super) async fn newest(
     link: Option<Link>,
     name: &Reference,
@@ -78,8 +79,8 @@ async fn needed_index(link: &Link, own: &Pin, index: Option<IndexPin>) -> Option
     index.manifests.iter().any(is_needed).then_some(index)
 }
 
-/// Resolves a name to an image made on a manager, or else to the registry's, or else to another
-/// node's claim.
+/// Resolves an image name. In order of preference, the result is an image created on a manager, the
+/// registry's image, or an image that another node claims to have.
 pub(super) async fn decide(
     store: &ImageStore,
     name: &Reference,

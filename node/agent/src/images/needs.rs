@@ -23,8 +23,8 @@ impl NeedsFile {
     pub(super) async fn load(&self) -> Result<Needs, RpcError> {
         let unknown = |reason: String| {
             let text = format!(
-                "no manager answers, and this node's record of what services need is unusable \
-                 ({reason}): try again when the managers are back"
+                "no manager is responding, and this node's record of the images that services \
+                 need is unusable ({reason}): try again when the managers are back"
             );
             RpcError::new(ErrorCode::Unavailable, text)
         };
@@ -46,7 +46,8 @@ impl NeedsFile {
                 Ok(()) => (saved, is_failing) = (Some(needs), false),
                 Err(_) if is_failing => {}
                 Err(err) => {
-                    tracing::warn!(err = %chain(&err), "failed to record what services need");
+                    tracing::warn!(err = %chain(&err), "failed to record which images the services \
+                         need");
                     is_failing = true;
                 }
             }

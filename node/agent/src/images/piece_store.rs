@@ -1,5 +1,5 @@
-//! The pieces that this node has of one image: blobs of the store, and blobs that are still
-//! arriving.
+//! The pieces of one image that this node has: both blobs in the image store, and blobs that are
+//! still downloading.
 
 use parking_lot::Mutex;
 use shoal_image::share::{Inventory, Part};
@@ -16,7 +16,8 @@ use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The pieces of one image. The store lives while a transfer fills it or another node watches it.
+/// The pieces of one image. The piece store exists as long as a transfer fills it or another node
+/// watches it for new pieces.
 pub(super) struct PieceStore {
     pub(super) inventory: Inventory,
     /// Every piece in order of arrival, as the position of its blob in the inventory, its index and

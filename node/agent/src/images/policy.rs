@@ -1,4 +1,5 @@
-//! A node's settings, and its decisions about names, the registry and its disk. Pure.
+//! A node's image distribution settings, and its decisions about image names, registry use and disk
+//! clean-up. This module performs no I/O.
 
 use shoal_model::image::digest::Digest;
 use shoal_model::image::reference::Reference;
@@ -69,10 +70,10 @@ pub(super) enum Silence {
     Faulty,
 }
 
-/// Whether a node's claim of this rank is accepted when the registry has not resolved the name. A
-/// worker's image must not win just because the registry is failing. Docker Hub is an exception if
-/// it denies access or is unreachable: it denies access to any image that it lacks, and many
-/// clusters can't reach it.
+/// Whether a node's claim to an image name, with priority `rank`, is accepted when the registry has
+/// not resolved the name. A worker's image must not be chosen just because the registry is failing.
+/// The exception is Docker Hub when it denies access or is unreachable, because it denies access to
+/// any image that it lacks, and many clusters can't reach it.
 pub(super) fn stands(rank: Priority, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
         (Priority::MadeOnWorker, Silence::Faulty) => false,
@@ -83,15 +84,15 @@ pub(super) fn stands(rank: Priority, name: &Reference, silence: Silence) -> bool
     }
 }
 
-/// Whether the leader knows of a newer image than `own` under this name. The leader may not have
-/// heard of `own` yet.
+/// Whether the leader knows of a newer image than `own` with this name. `own` may not have been
+/// reported to the leader yet.
 pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
     naming.rank == Priority::MadeOnManager
         && naming.newest > own.named_at.first().copied().unwrap_or_default()
         && naming.essence != own.essence
 }
 
-/// Nodes have different images under one name.
+/// The error for an image name that refers to different images on different nodes.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "nodes have different images named `{name}`: use one of {each}, or remove the others; a \
@@ -100,7 +101,7 @@ pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
 )]
 pub(super) struct DisputedName {
     name: String,
-    /// Each image with its node.
+    /// The conflicting images, each with the node that has it.
     each: String,
 }
 
@@ -121,7 +122,8 @@ pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, D
 pub(super) struct Idle {
     pub(super) image: Digest,
     pub(super) need: Need,
-    /// How long the image has been idle. It is zero the first time that the leader names it.
+    /// How long the image has been idle. It is zero the first time that the leader reports the
+    /// image as idle.
     pub(super) time: Duration,
     /// Whether a container or a build on this node uses the image. The leader does not know about
     /// such uses, nor about the containers that ended tasks leave behind.

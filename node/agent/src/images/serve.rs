@@ -28,7 +28,7 @@ const PIECES_PER_FRAME_MAX: usize = 1024;
 /// share a connection with this node's session.
 const PERMITS_ASKED_MAX: usize = 16;
 
-/// The images that this node offers now.
+/// Serves the images that this node currently offers to other nodes.
 pub(super) struct PieceServer {
     store: ImageStore,
     piece_stores: Mutex<BTreeMap<Digest, Weak<PieceStore>>>,
@@ -51,7 +51,7 @@ impl PieceServer {
         }
     }
 
-    /// Forgets the uploads of a runtime that has ended.
+    /// Clears the record of active uploads, after the runtime that ran them has shut down.
     pub(super) fn reset(&self) {
         self.uploads.lock().end_all();
     }
@@ -141,7 +141,8 @@ impl PieceServer {
                 let inventory = blocking(move || store.inventory(&digest)).await?;
                 let inventory =
                     inventory.map_err(|err| unavailable(chain(&err)))?.ok_or_else(refusal)?;
-                // Another call may have offered the image in the meantime.
+                // Look for a piece store again, because a concurrent call may have offered the
+                // image while the inventory was being read.
                 let piece_store =
                     self.offered(&image).unwrap_or_else(|| PieceStore::new(inventory, &[]));
                 self.offer(&image, &piece_store);
@@ -159,7 +160,7 @@ impl PieceServer {
         Ok(piece_store)
     }
 
-    /// Announces pieces until the caller ends its side.
+    /// Announces the pieces that this node has, until the caller closes its side of the stream.
     async fn watch(
         &self,
         piece_store: &Arc<PieceStore>,
@@ -173,7 +174,7 @@ impl PieceServer {
         let store = self.store.clone();
         shoal_spawn::spawn_blocking(move || {
             if let Err(err) = PieceStore::hash(&weak, &store, &blobs) {
-                tracing::debug!(%err, "a blob can't be offered");
+                tracing::debug!(%err, "failed to prepare a blob for other nodes");
             }
         });
         let (mut sender, mut receiver) = stream.split();
@@ -210,7 +211,9 @@ async fn send(
         sleep(Duration::from_micros(wait_us)).await;
     }
     let Ok(Ok(piece)) = blocking(move || piece_store.read(&blob, index, hash)).await else {
-        return stream.reply::<()>(&Err(unavailable("the piece can't be read"))).await;
+        return stream
+            .reply::<()>(&Err(unavailable("failed to read the requested piece of the blob")))
+            .await;
     };
     stream.send(&Ok::<_, RpcError>(PieceReply::Granted)).await?;
     let (mut read, mut write) = stream.into_bytes().await?;

@@ -30,16 +30,16 @@ const CHUNKS_MAX: usize = 16;
 /// How often the transfer is notified that a piece is still arriving.
 const ARRIVING_PERIOD: Duration = Duration::from_secs(1);
 
-/// An event for the loop of a transfer.
+/// An event that is sent to a transfer's main loop.
 pub(super) enum News {
     Offers(NodeId, Vec<(Piece, PieceHash)>),
-    /// A watch has ended.
+    /// The stream of piece offers from this node has ended.
     Gone(NodeId),
-    /// A request has ended, with `None` if there was no answer.
+    /// A piece request has ended. The reply is `None` if the peer did not respond.
     Answer(Ask, Option<PieceReply>),
     /// A piece is arriving slowly.
     Arriving,
-    /// The bytes do not have the hash that their sender announced.
+    /// A received piece does not match the hash that its sender announced.
     Lie(Ask),
     /// A piece has come from the registry.
     Fetched(Piece),
@@ -79,7 +79,7 @@ async fn dial(link: &Link, places: &mut Vec<Address>, method: Method) -> Option<
     while let Some(Address { expect, addr }) = places.first().copied() {
         match link.bulk.open(addr, expect, method).await {
             Ok(stream) => return Some(stream),
-            Err(err) => tracing::debug!(%expect, err = %chain(&err), "a node does not answer"),
+            Err(err) => tracing::debug!(%expect, err = %chain(&err), "a node does not respond"),
         }
         places.remove(0);
     }
@@ -118,7 +118,7 @@ pub(super) async fn send_for(
     let mut calls = tokio::task::JoinSet::new();
     calls.spawn_on(call.boxed(), &link.transfers);
     let answer = calls.join_next().await.and_then(Result::ok).flatten();
-    answer.unwrap_or_else(|| Err(unavailable("the node does not answer")))
+    answer.unwrap_or_else(|| Err(unavailable("the node does not respond")))
 }
 
 /// State shared by the calls of one attempt.
@@ -223,7 +223,7 @@ impl FetchContext {
         kept.await?.map_err(|err| unavailable(chain(&err)))
     }
 
-    /// Reads every blob from the registry, from its first missing piece on.
+    /// Downloads every blob from the registry, starting at the blob's first missing piece.
     pub(super) async fn fetch(&self, upstream: &Upstream) {
         let mut blobs = Vec::new();
         for (part, blob) in self.parts.iter().zip(0..) {

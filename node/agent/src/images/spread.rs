@@ -35,11 +35,12 @@ use tokio::task::JoinSet;
 /// How often a push repeats `ImageRequest::Release`, because a new leader does not know of the
 /// earlier requests.
 const RELEASE_PERIOD: Duration = Duration::from_secs(1);
-/// How long a local clean-up waits for the leader before it goes by the saved needs.
+/// How long a local clean-up waits for the leader before it falls back to the saved list of needed
+/// images and volumes.
 const NEEDS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The pause after a failure to fetch a spare copy of an image.
 const SPARE_PAUSE: Duration = Duration::from_secs(30);
-/// How long a manager looks for an image that another node has only just built.
+/// How long a manager keeps retrying to locate an image that another node has only just built.
 const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -61,7 +62,8 @@ struct Inner {
     received_bytes: Arc<AtomicU64>,
 }
 
-/// The digest of an image, and for each node the bytes that it lacked.
+/// The result of a push: the image's digest and, for each node, the number of bytes that the node
+/// was missing.
 pub type Pushed = (Digest, Vec<Result<u64, RpcError>>);
 
 /// The id of an image, and its tags.
@@ -76,7 +78,7 @@ impl std::fmt::Debug for Spread {
 }
 
 impl Spread {
-    /// Creates the handle, which does nothing until it has a link.
+    /// Creates the handle. It stays inactive until a link to a cluster is attached.
     pub fn new(engine: EngineHandle, options: SpreadOptions, agent_directory: &Path) -> Self {
         Self(Opaque::new(Inner {
             piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
@@ -90,7 +92,8 @@ impl Spread {
         }))
     }
 
-    /// Takes part in a cluster until [`Self::detach`].
+    /// Starts taking part in the cluster's image distribution through `link`, until
+    /// [`Self::detach`] is called.
     pub fn attach(&self, link: Link) {
         let this = self.clone();
         let own = link.clone();
@@ -100,7 +103,7 @@ impl Spread {
         *self.0.link.lock() = Some((link, work));
     }
 
-    /// Lets go of the link. Transfers end with the link's runtime.
+    /// Drops the link to the cluster. Running transfers end when the link's runtime shuts down.
     pub fn detach(&self) -> BoxFuture<'static, ()> {
         let work = self.0.link.lock().take().map(|(_, work)| work);
         Box::pin(async move { work.unwrap_or_default().shutdown().await })
@@ -135,7 +138,8 @@ impl Spread {
                     }
                     let taken = self.take_spare(&name).await;
                     if let Err(err) = &taken {
-                        tracing::warn!(image = name.familiar(), %err, "failed to get a spare copy");
+                        tracing::warn!(image = name.familiar(), %err, "failed to fetch a spare \
+                             copy of an image");
                     }
                     if !matches!(taken, Ok(1..)) {
                         failed.insert(name, tokio::time::Instant::now());
@@ -166,8 +170,8 @@ impl Spread {
         })
     }
 
-    /// Asks the leader whether the images of a service have their second copies. Only managers may
-    /// ask.
+    /// Asks the leader whether each of a service's images that is in no registry exists on at least
+    /// two nodes. Only managers may send this request.
     pub fn second_copy(&self, id: ServiceId) -> BoxFuture<'_, Result<SecondCopy, RpcError>> {
         Box::pin(async move { self.link()?.ask(ImageRequest::SecondCopy(id)).await })
     }
@@ -177,7 +181,7 @@ impl Spread {
         self.0.controller.touch(manifest);
     }
 
-    /// Bytes of layers that all transfers have brought so far.
+    /// Returns the total number of layer bytes that all transfers have received so far.
     pub(crate) fn received_bytes(&self) -> u64 {
         self.0.received_bytes.load(Ordering::Relaxed)
     }
@@ -239,14 +243,15 @@ impl Spread {
         taken.map_err(|(Failure::PullInstead(error) | Failure::Final(error))| error)
     }
 
-    /// Brings an image to this manager without a tag, also if its manifest is for another platform.
+    /// Fetches an image to this manager without tagging it, even if its manifest is for another
+    /// platform.
     async fn keep(&self, name: &Reference, image: &Digest) -> Result<(), RpcError> {
         let order = TakeImage { name: name.with_digest(image.clone()), image: image.clone() };
         self.take(order, Purpose::Keep).await.map(drop)
     }
 
-    /// Brings the image with this manifest, which another node has just built for any platform, to
-    /// this manager. It is listed as `name` with that digest.
+    /// Fetches the image with this manifest to this manager, after another node has just built it
+    /// for any platform. The image is listed as `name` with that digest.
     pub fn collect(
         &self,
         name: Reference,
@@ -256,8 +261,8 @@ impl Spread {
             let began = tokio::time::Instant::now();
             loop {
                 match self.keep(&name, &manifest).await {
-                    // The leader may not have heard of the new image yet, so `NotFound` is retried
-                    // for a while.
+                    // The new image may not have been reported to the leader yet, so `NotFound` is
+                    // retried for a while.
                     Err(error)
                         if error.code == ErrorCode::NotFound
                             && began.elapsed() < ANNOUNCEMENT_WAIT_MAX =>
@@ -270,8 +275,8 @@ impl Spread {
         })
     }
 
-    /// Brings the other platforms of an index here, so that an archive of the image has the index's
-    /// digest.
+    /// Fetches the missing platforms of an image index to this node, so that an archive of the
+    /// image has the index's digest.
     async fn complete(&self, name: &Reference, image: &Digest) -> Result<(), RpcError> {
         let store = self.0.engine.image_store().clone();
         let top = image.clone();
@@ -335,7 +340,8 @@ impl Spread {
                 return names::newest(self.link().ok(), &name, own).await.map(Some);
             }
             let naming = names::claims_to_pin(&self.link()?, &name).await.unwrap_or_default();
-            // An old pull must not be mistaken for the registry's newest image.
+            // Ignore an image that a manager merely pulled earlier, because the registry may have a
+            // newer image with that name.
             match naming.filter(|naming| naming.rank != Priority::PulledOnManager) {
                 None => Ok(None),
                 naming => names::decide(store, &name, naming, auth).await.map(Some),
@@ -401,8 +407,8 @@ impl Spread {
         })
     }
 
-    /// Brings the image of a service to this manager for a backup, unless a registry has it.
-    /// Returns its id, and the tags that it is to be restored with.
+    /// Fetches a service's image to this manager for a backup, unless a registry has the image.
+    /// Returns the image's id, and the tags to restore it with.
     pub fn gather<'a>(
         &'a self,
         name: &'a Reference,
@@ -418,7 +424,7 @@ impl Spread {
             let lacking = |why: &str| RpcError::new(ErrorCode::NotFound, why);
             let is_home_made: Option<bool> =
                 self.link()?.ask(ImageRequest::IsHomeMade(image.clone())).await?;
-            if !is_home_made.ok_or_else(|| lacking("no node that is up has it"))? {
+            if !is_home_made.ok_or_else(|| lacking("no running node has the image"))? {
                 return Ok(None);
             }
             let store = self.0.engine.image_store();
@@ -428,13 +434,13 @@ impl Spread {
             self.complete(name, &image).await?;
             let (id, mut tags) = store
                 .listed_as(&image)
-                .ok_or_else(|| lacking("an archive would change its digest"))?;
+                .ok_or_else(|| lacking("saving the image to an archive would change its digest"))?;
             tags.extend(name.digest().is_none().then(|| name.clone()));
             Ok(Some((id, tags)))
         })
     }
 
-    /// Starts to serve the cached build steps that `lookup` finds to other builders.
+    /// Starts serving cached build steps to other builder nodes. `lookup` finds the steps.
     pub fn offer_steps(&self, lookup: StepLookup) {
         self.0.piece_server.steps.get_or_init(|| lookup);
     }
@@ -444,13 +450,14 @@ impl Spread {
         self.0.sweeper.caches.get_or_init(|| caches);
     }
 
-    /// Whether the disk is above the high mark of `image-disk-marks`.
+    /// Whether disk usage is above the high watermark of `image-disk-marks`.
     pub fn is_pressed(&self) -> bool {
         self.0.controller.is_pressed()
     }
 
-    /// Removes the unused build cache and then old releases, until the disk is at its low mark.
-    /// Without a leader, all releases stay.
+    /// Frees disk space by removing the unused build cache and then the images of old releases,
+    /// until disk usage falls to the low watermark. If no leader is reachable, no release is
+    /// removed.
     pub fn make_space(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let link = self.link().ok();

@@ -21,13 +21,14 @@ use tokio::time::{sleep, timeout};
 /// that, the step is built locally.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
-/// The builders, or none while no leader answers, because a build must not depend on the cluster.
+/// Returns the builder nodes. Returns an empty list if no leader responds, because a build must not
+/// depend on the cluster.
 async fn builders(link: &Link) -> Vec<ImagePeer> {
     let asked = timeout(SEARCH_MAX, link.ask(ImageRequest::Builders)).await;
     asked.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-/// Takes the step from the first builder that has it.
+/// Fetches the cached step from the first builder that has it.
 pub(super) async fn find(
     engine: &EngineHandle,
     link: &Link,
@@ -53,8 +54,9 @@ pub(super) async fn find(
     let Some((diff_id, bytes)) = layer else {
         return Ok(Some(Step { created, layer: None, lease: None }));
     };
-    let failed =
-        |why: String| unavailable(format!("failed to get the step from node `{node_id}`: {why}"));
+    let failed = |why: String| {
+        unavailable(format!("failed to get the cached build step from node `{node_id}`: {why}"))
+    };
     stream.send(&()).await.map_err(|err| failed(chain(&err)))?;
     let (blob, _write) = stream.into_bytes().await.map_err(|err| failed(chain(&err)))?;
     let step = engine.image_store().take_step(created, below, blob.take(bytes)).await;

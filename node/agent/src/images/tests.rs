@@ -1,4 +1,5 @@
-//! Tables for the decisions about pieces, uploads, the registry, names and the disk.
+//! Table-driven tests for the decisions about pieces, uploads, the registry, image names and disk
+//! clean-up.
 
 use super::board::{Ask, Board};
 use super::policy::{Course, Idle, Silence, course, stands, victim};
@@ -10,12 +11,14 @@ use shoal_model::messages::images::{
 };
 use std::time::Duration;
 
-/// Capitals are origins.
+/// Returns the node id for a letter. In these tests, capital letters are origins (nodes that have
+/// the whole image).
 fn node(letter: char) -> NodeId {
     NodeId::from_bits(letter as u128)
 }
 
-/// `A0 b1!`: A offers piece 0, and b offers piece 1 with another hash.
+/// Builds a board from a list of offers. In `A0 b1!`, node A offers piece 0, and node b offers
+/// piece 1 with a different hash.
 fn board(offers: &str) -> Board {
     let mut board = Board::new(vec![100], 7);
     for offer in offers.split(' ') {
@@ -41,7 +44,7 @@ fn pieces_are_asked_rarest_first_and_of_relays_first() {
         ("A0", "A0"),
         ("A0 b0", "b0"),
         ("A0 A1 b0", "A1 b0"),
-        // An earlier band goes first.
+        // A piece in an earlier band (a group of 32 consecutive pieces) is requested first.
         ("A0 b0 A40", "b0 A40"),
         // An offer is not used if no origin vouches for the piece, or if its hash differs from the
         // one that was vouched for.
@@ -98,7 +101,7 @@ fn scarce_pieces_go_out_once_and_bandwidth_is_bounded() {
         assert_eq!(uploads.admit(upload(peer, 0, 0), false), Ok(0));
     }
     assert_eq!(uploads.admit(upload('g', 9, 0), true), Err(PieceReply::Full));
-    // Uploads that never end do not block others for long.
+    // The earlier uploads never ended, but 1.5 s later they have stopped blocking new uploads.
     assert_eq!(uploads.admit(upload('g', 0, 1_500), true), Ok(0));
 
     let mut slow = Uploads::new(2 * PIECE_BYTES);

@@ -1,4 +1,4 @@
-//! Brings one image to this node, from the sources that the leader names.
+//! Downloads one image to this node, from the sources that the leader specifies.
 
 use super::board::Board;
 use super::link::{Link, blocking, stopping, unavailable};
@@ -33,14 +33,14 @@ use tokio::time::{Instant, sleep, timeout};
 /// The initial pause between two requests to the leader. It doubles up to `ASKING_PAUSE_MAX`.
 const ASKING_PAUSE_FIRST: Duration = Duration::from_millis(25);
 const ASKING_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// How often the transfer checks its pauses, and whether to use the registry.
+/// How often the transfer checks whether its pauses have expired, and whether to use the registry.
 const TICK: Duration = Duration::from_millis(25);
-/// The pause before a node is watched again.
+/// The delay before subscribing to a node's piece offers again.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
 /// The timeout for fetching an image's documents, including the time to connect to a node behind a
 /// NAT.
 const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The most nodes that are watched at a time, not counting origins.
+/// The maximum number of nodes whose piece offers are watched at a time, not counting origins.
 const WATCHED_MAX: usize = 16;
 /// The maximum number of attempts that may fail with a corrupt blob.
 const ATTEMPTS_MAX: usize = 5;
@@ -52,7 +52,7 @@ const DOCUMENTS_MAX: usize = 128;
 const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
 
-/// An image to get.
+/// A request to fetch an image.
 #[derive(Clone, PartialEq)]
 pub(super) struct Order {
     pub(super) image: Digest,
@@ -82,7 +82,7 @@ pub(super) struct Transfer {
     link: Link,
     order: Order,
     state: Mutex<State>,
-    /// The node's total over all transfers.
+    /// The total number of bytes that this node has received in all transfers.
     received_bytes: Arc<AtomicU64>,
 }
 
@@ -93,7 +93,7 @@ struct State {
     upstream: Option<Arc<Upstream>>,
     registry_failure: Option<RpcError>,
     dropped: Vec<NodeId>,
-    /// When something last arrived.
+    /// When data last arrived.
     fed: Instant,
     /// When the transfer last made real progress, and the bytes that it had then.
     progress: (Instant, u64),
@@ -139,7 +139,7 @@ impl Transfer {
         ended?;
         let State { from_peers, from_registry, .. } = *self.state.lock();
         let image = self.order.name.familiar();
-        tracing::info!(image, from_peers, from_registry, "an image has arrived");
+        tracing::info!(image, from_peers, from_registry, "received an image");
         Ok(from_peers + from_registry)
     }
 
@@ -191,8 +191,8 @@ impl Transfer {
             Course::GiveUp => {
                 let name = self.order.name.familiar();
                 let lack = match state.dropped.len() {
-                    0 => format!("no node that can be reached has `{name}` for this platform"),
-                    _ => format!("the nodes that have `{name}` sent wrong data"),
+                    0 => format!("no reachable node has image `{name}` for this platform"),
+                    _ => format!("the nodes that have image `{name}` sent incorrect data"),
                 };
                 Err(match &state.registry_failure {
                     Some(error) => RpcError::new(error.code, format!("{error}; {lack}")),
@@ -229,8 +229,8 @@ impl Transfer {
         Err(Failure::PullInstead(failure))
     }
 
-    /// Gets the image's documents. It asks the origins, and also the registry if it is this node's
-    /// turn.
+    /// Fetches the image's documents (indexes, manifests and configurations). They are requested
+    /// from the origins, and also from the registry if it is this node's turn to use it.
     async fn outline(self: &Arc<Self>) -> Result<Outline, RpcError> {
         let from_registry = async {
             loop {
@@ -367,7 +367,7 @@ impl Transfer {
         let mut state = self.state.lock();
         if !state.dropped.contains(&node_id) {
             let image = self.order.name.familiar();
-            tracing::warn!(%node_id, image, reason, "a node is dropped as a source of an image");
+            tracing::warn!(%node_id, image, reason, "no longer fetching an image from this node");
             state.dropped.push(node_id);
             state.restart_clocks();
         }
@@ -390,7 +390,7 @@ impl State {
     }
 }
 
-/// The loop of one attempt. Its calls end with it.
+/// The main loop of one download attempt. Dropping it cancels the attempt's calls.
 struct Gathering<'a> {
     transfer: &'a Arc<Transfer>,
     context: Arc<FetchContext>,
@@ -458,7 +458,8 @@ impl Gathering<'_> {
             News::Arriving => self.transfer.state.lock().fed = Instant::now(),
             News::Lie(ask) => {
                 self.board.answered(ask, None, now_ms);
-                self.transfer.drop_peer(ask.peer, "a piece does not have the announced hash");
+                self.transfer
+                    .drop_peer(ask.peer, "a piece of the image does not match its announced hash");
                 self.part_with(ask.peer);
             }
             News::Fetched(piece) => {
@@ -500,7 +501,7 @@ impl Gathering<'_> {
         }
     }
 
-    /// Adapts the transfer to the leader's newest plan.
+    /// Adapts the transfer to the leader's newest download plan.
     fn look_around(&mut self) -> Result<(), Failure> {
         while self.calls.try_join_next().is_some() {}
         if self.board.is_complete() {
@@ -518,8 +519,11 @@ impl Gathering<'_> {
         if idle_ms >= STARVED_AFTER_MS
             && let Some(blocker) = self.board.blocker()
         {
-            self.transfer
-                .drop_peer(blocker, "it withholds pieces that differ from those of others");
+            self.transfer.drop_peer(
+                blocker,
+                "the node's list of pieces differs from those of other nodes, and it does not \
+                     send the pieces",
+            );
             self.part_with(blocker);
         }
         self.watches.retain(|_, it| !matches!(it, Watch::Ended(at) if at.elapsed() >= WATCH_PAUSE));

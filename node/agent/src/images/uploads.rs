@@ -1,4 +1,5 @@
-//! Decides which piece requests a node serves now, and at what rate. Pure.
+//! Decides which peer requests for image pieces a node serves now, and at what rate. This module
+//! does no I/O.
 
 use super::board::ASKED_PER_PEER_MAX;
 use shoal_model::NodeId;
@@ -12,14 +13,16 @@ const UPLOADS_MAX: usize = 16;
 /// A piece that no relay has is sent a second time only while fewer than this many uploads are
 /// running.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
-/// After this time an upload no longer blocks others, and sending its piece again is not a repeat.
+/// How long an upload is remembered. After this time it no longer blocks other uploads, and sending
+/// the same piece again does not count as a repeat.
 const MEMORY_MS: u64 = 1_500;
-/// Longest wait for bandwidth.
+/// The longest time that an upload may wait for bandwidth.
 const WAIT_MAX_US: u64 = 1_000_000;
-/// Bandwidth that was not used is saved for this long, because timers are coarse.
+/// The burst size of the rate limiter: unused bandwidth accumulates for at most this long. A burst
+/// is needed because timers are coarse.
 const BURST_US: u64 = 20_000;
 
-/// The uploads of a node, over all images.
+/// Tracks the image uploads of one node, across all images.
 pub(super) struct Uploads {
     bytes_per_second: u64,
     /// The time at which the bandwidth reserved so far will have been consumed.

@@ -11,7 +11,7 @@ pub(super) enum SessionError {
     Stream(#[from] StreamError),
     #[error("the manager did not accept the session in time")]
     NoWelcome,
-    #[error("the manager does not answer heartbeats")]
+    #[error("the manager does not respond to heartbeats")]
     Unanswered,
     #[error("the manager ended the session: {0}")]
     Closed(String),
@@ -19,6 +19,6 @@ pub(super) enum SessionError {
     Ended,
     #[error("this node was removed from the cluster")]
     Removed,
-    #[error("another machine is this node")]
+    #[error("another machine has this node's identity")]
     Cloned,
 }

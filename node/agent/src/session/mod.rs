@@ -1,4 +1,5 @@
-//! The session with the leader: keeps the lease alive, takes assignments, sends statuses.
+//! The session with the leader, which renews the lease, receives assignments and sends task
+//! statuses.
 //!
 //! A leader that is late to respond may be dead. The agent then searches for another leader while
 //! it keeps the session open, so that a manager's death does not stop the tasks that depend on the
@@ -33,7 +34,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between two listings of this node's volumes.
 const VOLUMES_PERIOD: Duration = Duration::from_secs(5);
 
-/// A search that is under way.
+/// A running search for the leader.
 type Searching = Pin<Box<dyn Future<Output = Open> + Send>>;
 
 /// The session loop's dependencies.
@@ -99,7 +100,7 @@ impl SessionLoop {
         }
     }
 
-    /// Serves until another leader was found.
+    /// Serves the session until another leader is found.
     async fn serve(
         &mut self,
         open: &mut Open,
@@ -291,7 +292,7 @@ async fn found(searching: &mut Option<Searching>) -> Open {
     }
 }
 
-/// Sleeps until `at`, or for ever without one.
+/// Sleeps until `at`, or forever if `at` is `None`.
 pub(crate) async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,

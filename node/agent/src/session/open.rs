@@ -52,7 +52,7 @@ struct Asked {
     boottime_ns: u64,
 }
 
-/// Statuses that wait for their acknowledgement.
+/// A batch of statuses that was sent and is not yet acknowledged.
 pub(super) struct Sent {
     pub(super) number: u64,
     pub(super) batch: Batch,
@@ -72,9 +72,9 @@ pub(super) struct Open {
     fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
-    /// The receiver's count of bytes at the last heartbeat.
+    /// The total number of bytes that had been received at the last heartbeat.
     bytes_received: u64,
-    /// When a long message was last seen to be arriving.
+    /// The last time at which a long message was still being received.
     busy_at: Instant,
     /// Until when a long message from this node may still be in transit, delaying the heartbeats
     /// queued behind it.
@@ -82,7 +82,8 @@ pub(super) struct Open {
     /// The shortest time in which a heartbeat of this session was answered. `None` until the first
     /// answer.
     round_trip: Option<Duration>,
-    /// One batch at a time, so that new reports accumulate in the meantime.
+    /// The batch of statuses in flight. Only one is sent at a time, so that new statuses accumulate
+    /// in the meantime.
     pub(super) batch: Option<Sent>,
     pub(super) batches: u64,
     /// The node description that was sent to this manager.
@@ -91,13 +92,17 @@ pub(super) struct Open {
     pub(super) plugins: Vec<VolumePlugin>,
     /// Whether a complete set of assignments has arrived.
     pub(super) synced: bool,
-    /// What the leader's last welcome said about the cloud's metadata service.
+    /// Whether access to the cloud metadata service must be blocked, according to the leader's last
+    /// welcome message.
     pub(super) closes_cloud_metadata: bool,
-    /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
+    /// A pending hold request, which asks the leader to extend the lease across a daemon restart.
+    /// Contains the send time in `CLOCK_BOOTTIME`, and the channel that notifies the caller of the
+    /// confirmation.
     pub(super) hold: Option<(u64, oneshot::Sender<()>)>,
-    /// The caller that waits until this node's tasks are out of rotation everywhere.
+    /// Notifies the waiting caller once this node's tasks are out of rotation on all nodes.
     pub(super) draining: Option<oneshot::Sender<()>>,
-    /// Whether this session has ended any hold of the previous daemon.
+    /// Whether this session has cancelled any hold (the lease extension for a restart) that the
+    /// previous daemon requested.
     pub(super) hold_ended: bool,
 }
 
@@ -218,7 +223,8 @@ impl Open {
         self.heartbeat_period * SILENT_PERIODS_MAX + for_distance.min(self.heartbeat_period)
     }
 
-    /// How long the oldest unanswered heartbeat has waited while no long message was under way.
+    /// Returns how long the oldest unanswered heartbeat has been waiting, excluding time during
+    /// which a long message was in transit.
     fn silence(&self, now: Instant) -> Duration {
         let (oldest, busy_at) = (self.asked.first(), self.busy_at.max(self.sending_until));
         oldest.map_or(Duration::ZERO, |asked| now.duration_since(asked.at.max(busy_at)))

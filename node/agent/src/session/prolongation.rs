@@ -33,7 +33,7 @@ pub(super) struct Prolongation {
     calls: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
-/// Where a heartbeat goes, and whose lease it prolongs.
+/// The destination of a heartbeat, and the session whose lease it extends.
 #[derive(Clone)]
 pub(super) struct Heartbeat {
     pub(super) connector: Arc<dyn Connector>,
@@ -74,7 +74,7 @@ impl Heartbeat {
             Ok(LeaseProlonged { fence_timeout_ms }) => {
                 tasks.prolong_lease(asked_at_ns, Duration::from_millis(fence_timeout_ms)).await;
             }
-            Err(err) => debug!(%addr, %err, "the lease was not prolonged"),
+            Err(err) => debug!(%addr, %err, "failed to extend the lease"),
         }
     }
 }

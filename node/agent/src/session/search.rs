@@ -39,8 +39,9 @@ const DELAY_PER_SLOWDOWN: Duration = Duration::from_millis(500);
 /// The timeout for a manager's welcome message.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most volumes that a hello lists. No heartbeat can be sent before the welcome, so the hello
-/// must be short. A node with more volumes lists them all in its next description.
+/// The maximum number of volumes listed in a hello message. The hello must be short, because no
+/// heartbeat can be sent until the manager has replied with a welcome. A node with more volumes
+/// lists them all in its next description.
 const HELLO_VOLUMES_MAX: usize = 200;
 
 /// How long to wait for one manager's response before also contacting the next manager.
@@ -84,8 +85,8 @@ impl Search {
         jittered(DELAY_MAX, random) + for_crowd.mul_f64(random.random())
     }
 
-    /// Asks until a manager welcomes this node. The manager of an open session is left out until
-    /// that session ends.
+    /// Contacts the managers until one accepts a session with this node. While an earlier session
+    /// is still open, its manager is skipped.
     pub(super) async fn leader(self: Arc<Self>, mut random: StdRng) -> Open {
         let mut attempts = FuturesUnordered::new();
         let mut unanswered = BTreeSet::new();
@@ -115,12 +116,17 @@ impl Search {
                     Some((addr, opened)) = attempts.next() => match opened {
                         Ok(open) => return open,
                         Err(err) => {
-                            debug!(%addr, err = &err as &dyn std::error::Error, "no session with this manager");
+                            debug!(
+                                %addr,
+                                err = &err as &dyn std::error::Error,
+                                "failed to open a session with this manager"
+                            );
                             if matches!(err, SessionError::Removed) {
                                 self.removed();
                             }
                             if is_unknown_manager(&err) && !std::mem::replace(&mut has_warned, true) {
-                                warn!(%addr, "refusing an unknown manager: if it was restored from a backup, run `shoal join --token none {addr}` here");
+                                warn!(%addr, "refusing an unknown manager: if it was restored from \
+                                     a backup, run `shoal join --token none {addr}` on this node");
                             }
                             unanswered.remove(&addr);
                             refused.insert(addr);

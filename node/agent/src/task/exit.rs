@@ -1,4 +1,4 @@
-//! The end of a container: how it is replaced, stopped and removed.
+//! Replaces, stops and removes a task's containers.
 
 use super::Driver;
 use crate::runtime::{Exit, RuntimeError};
@@ -49,7 +49,7 @@ impl Driver {
         self.trim_previous(0).await
     }
 
-    /// Removes the oldest of the earlier containers until `kept` are left.
+    /// Removes the task's previous containers, oldest first, until only `kept` remain.
     async fn trim_previous(&mut self, kept: usize) -> Result<(), RuntimeError> {
         while let Some(&oldest) =
             self.local.previous.front().filter(|_| self.local.previous.len() > kept)

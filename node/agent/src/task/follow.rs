@@ -1,4 +1,4 @@
-//! Follows a running container, and decides whether its task is in rotation.
+//! Monitors a running container, and decides whether its task is in rotation.
 
 use super::Driver;
 use crate::local_task::{Held, HeldState};
@@ -21,7 +21,7 @@ const KILL_REPORT_PAUSE_MIN: Duration = Duration::from_secs(10);
 const STALL_MAX: Duration = Duration::from_millis(500);
 
 impl Driver {
-    /// Begins to probe the container that runs now, and notes its volumes.
+    /// Starts probing the running container, and records its volumes.
     pub(super) fn watch_running(&mut self, task: &Task, probing: Probing) {
         let Some(Held { id, state: HeldState::Running { running, .. } }) = self.local.held.clone()
         else {
@@ -35,8 +35,8 @@ impl Driver {
         self.note_anonymous_volumes(task, &running);
     }
 
-    /// Waits for the running container's end, a change of its health, a probe's conclusion, a new
-    /// assignment.
+    /// Waits until the running container exits, its health changes, a probe reaches a new
+    /// conclusion, or a new assignment arrives.
     pub(super) async fn follow(&mut self, task: &Task) -> Result<bool, RuntimeError> {
         let grace_left = self.local.grace_left(task, self.shared.now());
         let next_search = self.next_search();

@@ -32,8 +32,8 @@ const RUNTIME_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Durati
 /// How often a task retries a volume that is not available to it yet.
 const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
 
-/// Attempts to bring a task up before it is reported as failed, so that managers may try another
-/// node.
+/// The maximum number of attempts to start a task. The task is then reported as failed, so that the
+/// managers can try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
 
 /// The latest assignment from the managers.
@@ -42,7 +42,7 @@ pub(crate) struct Assignment {
     pub(crate) task: Arc<Task>,
     /// Whether the managers have deleted the task's record.
     pub(crate) forgotten: bool,
-    /// Credentials for the registry of its image.
+    /// The registry credentials for the task's image.
     pub(crate) registry_auth: Option<Redacted<String>>,
     /// The task's secrets and configs, if this daemon has received them.
     pub(crate) files: Option<Arc<TaskFiles>>,
@@ -124,7 +124,7 @@ pub(crate) struct Driver {
     /// The earliest time at which the task's healthy time may be reported, after the daemon was
     /// stalled.
     no_proof_before: Instant,
-    /// Containers made so far.
+    /// The number of containers created for this task so far.
     made: u32,
     failures: u32,
 }
@@ -139,7 +139,7 @@ impl Driver {
         found: Vec<Found>,
     ) -> (Self, Vec<ContainerId>) {
         let task = Arc::clone(&assignment.borrow().task);
-        // The first container is not a restart.
+        // Count the containers created so far: one for each restart, plus the first container.
         let made = status.restarts.saturating_add(u32::from(!found.is_empty()));
         let may_be_fenced = !found.is_empty() && !task.volumes.is_empty();
         let Resumed { task: local, probing, stale } =
@@ -169,7 +169,8 @@ impl Driver {
     pub(crate) async fn run(mut self, may_forget: impl Fn(TaskId) -> bool) {
         loop {
             let assignment = self.assignment.borrow_and_update().clone();
-            // Only a renewal after this point ends a wait for the lease.
+            // Mark earlier lease renewals as seen, so that only a later renewal ends a wait for the
+            // lease.
             self.renewals.mark_unchanged();
             let task = &assignment.task;
             let may_start = self.shared.has_lease(task) && !assignment.must_wait;
@@ -207,7 +208,7 @@ impl Driver {
             }
             self.may_be_fenced = true;
         } else if let Some(id) = self.local.container().filter(|_| self.may_be_fenced) {
-            // After a failure the next step tries again.
+            // If removing the deadline fails, the flag stays set so that the next step retries.
             self.may_be_fenced = self.shared.runtime.unfence(id).await.is_err();
         }
         if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
@@ -256,7 +257,8 @@ impl Driver {
                 // A failure here must not stop the agent from monitoring the container, or from
                 // renewing its fencing deadline.
                 if let Err(err) = self.shared.leased(task, id, put).await {
-                    warn!(task_id = %self.id, %err, "failed to pass on a new secret or config");
+                    warn!(task_id = %self.id, %err, "failed to deliver a new secret or config to \
+                         the task");
                 }
                 Ok(true)
             }
@@ -336,7 +338,8 @@ impl Driver {
                 (self.local.status.err, self.local.unready) = (reason, None);
                 self.publish();
                 let delay = RUNTIME_BACKOFF.pause_after(self.failures);
-                // A new assignment may make the step needless.
+                // A new assignment ends the back-off early, because it may make the failed step
+                // unnecessary.
                 self.pause(Instant::now() + delay).await;
             }
         }

@@ -97,7 +97,8 @@ impl Driver {
                 Some(deadline) if self.shared.has_lease(task) => {
                     self.shared.runtime.renew(id, deadline).await?;
                 }
-                // The next iteration waits for a lease.
+                // There is no valid lease, so don't start the container. The next iteration of the
+                // task's loop waits for a lease.
                 Some(_) | None => return Ok(()),
             }
         }
@@ -112,7 +113,8 @@ impl Driver {
                 crate::listening::wait(&*self.shared.runtime, &running, LISTEN_WAIT_MAX);
             self.shared.leased(task, id, listening).await;
         }
-        // The ports of the task's routes may have changed during the start.
+        // Reload the task, because the ports of its routes may have changed while the container was
+        // starting.
         let task = Arc::clone(&self.assignment.borrow().task);
         let probing = self.local.started(&task, id, running, self.shared.now());
         self.watch_running(&task, probing);

@@ -1,4 +1,4 @@
-//! The network feed with a sink that does what a test says, in paused time.
+//! Tests of the network feed with a scripted sink, in paused time.
 
 use super::{FakeRuntime, Fixture, ID, Manager, MemoryDisk, desired, start_with, task};
 use crate::disk::AgentDisk;
@@ -21,14 +21,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The calls that the sink received, and its behaviour.
+/// A fake sink, which records its calls and behaves as the test configures it.
 #[derive(Default)]
 struct FakeSink {
     states: Mutex<Vec<Arc<NetState>>>,
     confirmed: Mutex<Vec<Version>>,
     leases: watch::Sender<Vec<bool>>,
     rotations: Mutex<u32>,
-    /// Attempts that fail before one succeeds.
+    /// The number of calls that fail before one succeeds.
     failures: Mutex<u32>,
     takes: Mutex<Duration>,
     /// The versions of the network state that the proxy was given.
@@ -122,7 +122,7 @@ impl FeedFixture {
         Self { fixture, sink, disk }
     }
 
-    /// The leader's end of the feed, after the session has begun.
+    /// Opens a session, and returns the fake manager and the leader's end of the network feed.
     async fn feed(&mut self) -> (Manager, RpcStream) {
         let manager = self.fixture.session(Vec::new()).await;
         let feed = self.feed_again().await;
@@ -246,7 +246,8 @@ async fn an_acknowledgement_for_an_old_leader_waits_a_while_for_open_requests_an
  {
     let mut setup = FeedFixture::new().await;
     let (mut manager, mut feed) = setup.feed().await;
-    // The wait is longer than a session lasts without answers to its heartbeats.
+    // Keep answering heartbeats in the background, because the session would otherwise time out
+    // during the waits below.
     let _answers = shoal_spawn::spawn(async move { manager.until("never", |_| false).await });
     setup.sink.draining.lock().insert(ID);
     let begun = tokio::time::Instant::now();
@@ -303,7 +304,8 @@ async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
     let longest = Duration::from_millis(100 + 200 + 400);
     assert!(took >= longest / 2 && took < longest * 2, "{took:?}");
 
-    // A newer state is tried at once: it may contain the missing piece.
+    // After a failure, a newer state is applied without waiting for the back-off, because it may
+    // contain what was missing.
     *setup.sink.failures.lock() = 1;
     send(&mut feed, CHANGE, 6, Vec::new()).await;
     tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,4 +1,5 @@
-//! The terms that the leader gives a task that lives as under Compose.
+//! Tests of the lifecycle settings that the leader assigns to make a task behave as it would under
+//! Compose.
 
 use super::{Fixture, ID, task};
 use shoal_model::spec::lifecycle::{StartGrace, TaskTerms};

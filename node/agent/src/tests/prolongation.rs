@@ -1,4 +1,5 @@
-//! Heartbeats beside a session whose messages take long to arrive.
+//! Tests of the heartbeats that are sent outside a session while that session's messages are
+//! delayed.
 
 use super::{Fixture, Manager};
 use shoal_model::cluster::node::NodeDescription;
@@ -18,7 +19,7 @@ async fn a_lease_is_prolonged_beside_the_session_but_never_begins_again_there() 
     let _second = Manager::greet(fixture.sessions.recv().await.unwrap(), 1).await;
     let granted = fixture.agent.lease().unwrap();
     answer(&mut fixture, 20).await;
-    // This is longer than the lease.
+    // Wait long enough for the lease to expire.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let prolonged = fixture.agent.lease().unwrap();
     assert!(Duration::from_nanos(prolonged.kill_at_ns - granted.kill_at_ns).as_secs() >= 10);

@@ -1,11 +1,12 @@
-//! A node reports for how long a new task has served.
+//! Tests of how a node reports the time for which a new task has been serving.
 
 use super::{Fixture, ID, Manager, task};
 use shoal_model::Task;
 use shoal_model::task::proof::{Proof, ProofTimes};
 use tokio::time::Instant;
 
-/// Starts the successor of a drain, which must serve for 2 s and then for 5 s.
+/// Starts a replacement task for a drain, with a minimum healthy time of 2 s and a monitor window
+/// of 5 s.
 async fn start() -> (Fixture, Manager) {
     let times = ProofTimes { min_healthy_ns: 2_000_000_000, window_ns: 5_000_000_000 };
     let mut fixture = Fixture::new().await;
@@ -14,7 +15,7 @@ async fn start() -> (Fixture, Manager) {
     (fixture, manager)
 }
 
-/// The seconds until the node reports `proof`.
+/// Returns the number of seconds that pass until the node reports `proof`.
 async fn seconds_until(manager: &mut Manager, proof: Proof) -> f64 {
     let began = Instant::now();
     manager.until("proved", |all| all[&ID].proof == proof).await;

@@ -1,4 +1,4 @@
-//! A task with routes is ready only once their ports take connections.
+//! Tests that a task with routes is ready only once the routes' ports accept connections.
 
 use super::{Fixture, ID, task};
 use shoal_model::Task;
@@ -9,7 +9,7 @@ async fn a_task_waits_for_its_port_and_is_not_tried_again_once_that_is_open() {
     let mut fixture = Fixture::new().await;
     *fixture.runtime.fails_probes.lock() = true;
     let mut manager = fixture.session(vec![Task { route_ports: vec![80], ..task() }]).await;
-    let why = "not ready: port 80 takes no connection";
+    let why = "not ready: port 80 does not accept connections";
     manager.until("closed", |all| all.get(&ID).is_some_and(|status| status.err == why)).await;
     assert!(manager.statuses[&ID].awaits_port && !manager.statuses[&ID].ready);
 

@@ -66,7 +66,7 @@ async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
         let mut fixture = Fixture::new().await;
         let mut leader = fixture.session(Vec::new()).await;
         let sequence = next_heartbeat(&mut leader).await;
-        // The first heartbeat without an answer follows 125 ms later.
+        // The next heartbeat is sent 125 ms after this one, and is the first that gets no response.
         let start = Instant::now();
         tokio::time::sleep(Duration::from_millis(round_trip_ms)).await;
         leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
@@ -75,8 +75,8 @@ async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
     }
 }
 
-/// The first of two managers, in a cluster whose heartbeats are 8 s apart. It has answered one of
-/// them.
+/// Sets up the leader of a two-manager cluster whose heartbeat period is 8 s. On return, the leader
+/// has answered one heartbeat.
 async fn leader_of_a_large_cluster(fixture: &mut Fixture) -> Manager {
     let stream = fixture.sessions.recv().await.unwrap();
     let mut leader = Manager::welcome(stream, SLOWDOWN_MAX, Vec::new()).await;

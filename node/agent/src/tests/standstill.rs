@@ -68,7 +68,7 @@ async fn a_node_that_owes_its_report_keeps_only_the_unlisted_tasks_that_have_vol
 #[tokio::test(start_paused = true)]
 async fn a_task_that_waits_is_not_ready_even_if_the_managers_know_a_later_state_than_its_node() {
     let mut fixture = Fixture::new().await;
-    // The task waits for a lease.
+    // The task is fenced and the manager answers no heartbeats, so the task waits for a lease.
     let mut waiting = Task { on_partition: OnPartition::Stop, ..task() };
     let mut manager = fixture.session(vec![waiting.clone()]).await;
     manager.answers = false;

@@ -1,4 +1,5 @@
-//! One engine with a small image, removed with everything it has made.
+//! A test fixture: one engine with a small image. Everything that the engine created is removed
+//! afterwards.
 
 use crate::shared::{Leftovers, busybox_tar, options};
 use shoal_agent::EngineRuntime;
@@ -7,7 +8,7 @@ use shoal_model::spec::ContainerSpec;
 use shoal_model::{NodeId, Task, TaskId, TaskSpec, TaskStatus, testing};
 use std::sync::Arc;
 
-/// The engine's directories; whatever is left of its containers goes with them.
+/// Owns the engine's directories. Dropping it removes them, along with any leftover containers.
 pub(crate) struct Site {
     /// This is dropped before `_dir`, because that directory says where the engine's containers
     /// are.

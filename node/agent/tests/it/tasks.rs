@@ -1,4 +1,4 @@
-//! The agent's calls to the engine, task by task.
+//! Tests of the agent's calls to the engine for a single task.
 
 use crate::shared::{Test, block_on};
 use crate::site::{Site, task};
@@ -20,7 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("the_next_engine_knows_that_a_task_was_halted", halted_earlier),
 ];
 
-/// Longest wait for anything: 15 s.
+/// The timeout for every wait in these tests.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -119,7 +119,8 @@ fn fencing() {
         let (_site, engine, runtime) = Site::new(3).await;
         let fenced = task(&["sleep", "1000"], |_| {});
         let lease = 1_500_000_000;
-        // The short lease begins after the start, however long that takes.
+        // Launch with a long lease and shorten it afterwards, so that a slow start can't use up the
+        // short lease.
         let id = launch(&runtime, &fenced, Some(boottime_ns() + 100 * lease)).await;
         runtime.renew(id, boottime_ns() + lease).await.unwrap();
         let last = boottime_ns() + 2 * lease;
@@ -192,7 +193,8 @@ fn rejected() {
         });
         let reason = refusal(&runtime, &bad).await;
         assert!(reason.contains("app/UPPER"), "{reason}");
-        // Nothing listens there. It may work later, so this is not a rejection.
+        // Use a registry address on which nothing listens. A later pull may succeed, so the task
+        // must not be rejected.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let registry = closed.local_addr().unwrap();
@@ -233,7 +235,8 @@ fn ports() {
         assert_eq!((running.ports.len(), running.ports[0].target), (1, 80));
         let chosen = running.ports[0].published;
         assert_ne!(chosen, 0);
-        // The next one can't have the same port, and the error names the port's owner.
+        // A second container can't publish the same port, and the error names the container that
+        // has it.
         open.ports[0].published = chosen;
         let second = runtime.create(&open, 1, None).await.unwrap();
         let err = runtime.start(second).await.unwrap_err();
@@ -283,7 +286,8 @@ fn exits() {
 fn halted_earlier() {
     block_on(async {
         let (site, engine, runtime) = Site::new(7).await;
-        // As the first process, `sleep` ignores SIGTERM.
+        // `sleep` ignores SIGTERM when it runs as PID 1, so stopping this container takes the whole
+        // grace period.
         let deaf = task(&["sleep", "1000"], |spec| {
             spec.container.stop_grace_period_ns = Some(1_000_000_000_000);
         });

@@ -1,4 +1,4 @@
-//! What each route is called in the audit log, and when it is recorded.
+//! The name of each route in the audit log, and the conditions under which it is recorded.
 //!
 //! A route that is not listed here is still recorded, under its method and path. It is always
 //! recorded if it may write or returns a secret, and otherwise only when it is refused.
@@ -11,7 +11,7 @@ use shoal_wire::v1::audit::AuditKind::{
     self, Copy, Log, Login, Read, Secret, Terminal, Tunnel, Write,
 };
 
-/// The first segments of the paths that change the audit log, or who may log in.
+/// The first path segments of the routes that change the audit log or change who may log in.
 const ALWAYS: [&str; 6] = ["providers", "audit", "access", "access-tokens", "allowances", "users"];
 /// The route for actions on images, in which the verb is a part of the same path parameter as the
 /// image's name.
@@ -190,11 +190,11 @@ pub(super) enum When {
     /// Recorded if the request fails, or if it logs somebody in.
     Login,
     Recording,
-    /// Even while recording is off.
+    /// Recorded even while audit recording is off.
     Always,
 }
 
-/// A route as the audit log knows it.
+/// The audit log's description of a route.
 #[derive(Debug)]
 pub(crate) struct Action {
     pub(super) kind: AuditKind,

@@ -54,7 +54,8 @@ impl Drop for Pending {
     }
 }
 
-/// Answers a request with `answer`, or with its `refusal`, and records it as `action` says.
+/// Handles a request with `answer`, or rejects it with `refusal`, and records it in the audit log
+/// as `action` specifies.
 pub(crate) async fn recorded(
     mut api: Api,
     (action, refusal): (&Action, Option<ApiError>),
@@ -204,7 +205,8 @@ async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Optio
 /// Adds the container's name to the audit record. Clients mostly refer to containers by id, which
 /// is meaningless once the container is removed.
 async fn name_container(api: &Api, noun: Noun, text: &str) {
-    // The name goes only into the record, never to the caller.
+    // Skipping the permission check is safe, because the name is written only to the audit record
+    // and is never returned to the caller.
     let engine = api.engine_unchecked();
     let container = match noun {
         Noun::Container if !text.is_empty() => text.to_owned(),

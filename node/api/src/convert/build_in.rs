@@ -87,7 +87,7 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
     })
 }
 
-/// `platform` may be a list with commas.
+/// Reads the parameter `platform`, which may be a comma-separated list.
 fn platforms(params: &Params) -> ApiResult<Vec<Platform>> {
     let mut all = Vec::<Platform>::new();
     for text in params.text("platform").split(',') {
@@ -104,7 +104,8 @@ fn platforms(params: &Params) -> ApiResult<Vec<Platform>> {
     Ok(all)
 }
 
-/// Our own parameter: a name, or the fields of buildx's `--cache-to`.
+/// Parses the Shoal-specific parameter `cacheto`, which is either an image name or the fields of
+/// buildx's `--cache-to`.
 fn cache_export(text: &str) -> ApiResult<Option<CacheExport>> {
     let fields = text.split(',').map(|field| field.split_once('=').unwrap_or(("ref", field)));
     let mut fields: BTreeMap<_, _> =
@@ -128,7 +129,7 @@ pub(crate) fn outputs(params: &Params) -> ApiResult<Vec<(String, BTreeMap<String
     Ok(outputs)
 }
 
-/// A parameter that holds JSON. An absent one is zero or empty.
+/// Parses a query parameter that contains JSON. An absent parameter yields a zero or empty value.
 fn json_param<T: DeserializeOwned>(params: &Params, name: &str) -> ApiResult<T> {
     let json = serde_json::from_str(params.get(name).unwrap_or("null"));
     let json = json.map_err(|err| ApiError::field(name, err))?;
@@ -158,8 +159,8 @@ fn host(params: &Params) -> ApiResult<HostConfig> {
     host_config(host, &BodyPath::root(Dialect::Docker(Default::default())))
 }
 
-/// Clients send all credentials that they have. One that can't be used must not fail a build that
-/// does not need it.
+/// Reads the registry credentials, skipping unusable entries. Clients send all credentials that
+/// they have, so a bad entry must not fail a build that does not need it.
 fn credentials(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
     let all = header_object(headers, "x-registry-config").unwrap_or_default();
     let usable = all.iter().filter_map(|(server, entry)| {
@@ -174,7 +175,8 @@ fn credentials(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
     usable.collect()
 }
 
-/// Our own header: like `X-Registry-Config`, with the base64 of each secret by its id.
+/// Reads build secrets from the Shoal-specific header `X-Shoal-Secrets`. It is encoded like
+/// `X-Registry-Config`, and maps each secret's id to its base64 value.
 fn secrets(headers: &HeaderMap) -> ApiResult<BTreeMap<String, Vec<u8>>> {
     let all = header_object(headers, "x-shoal-secrets");
     let all = all.and_then(|all| {
@@ -185,13 +187,14 @@ fn secrets(headers: &HeaderMap) -> ApiResult<BTreeMap<String, Vec<u8>>> {
     })
 }
 
-/// `None`: the header is malformed.
+/// Decodes a header that contains a base64-encoded JSON object. Returns `None` if the header is
+/// malformed.
 fn header_object(headers: &HeaderMap, name: &str) -> Option<Map<String, Value>> {
     let Some(header) = headers.get(name) else { return Some(Map::new()) };
     serde_json::from_slice::<Value>(&decode(header.to_str().ok()?)?).ok()?.as_object().cloned()
 }
 
-/// Base64 in either alphabet.
+/// Decodes base64 in either the standard or the URL-safe alphabet.
 fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }

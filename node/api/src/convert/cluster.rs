@@ -17,7 +17,7 @@ use shoal_wire::docker::swarm as wire;
 use shoal_wire::docker::value::Base64;
 use shoal_wire::go::is_default;
 
-/// The shortest prefix of a subnet that networks get automatically.
+/// The minimum prefix length of the subnets that are allocated to networks automatically.
 const SUBNET_SIZE_MIN: u8 = 8;
 const SUBNET_SIZE_MAX: u8 = 29;
 const NS_PER_MS: u64 = 1_000_000;
@@ -161,7 +161,7 @@ fn non_zero<T: Default + PartialEq>(value: T, place: &mut T) {
     }
 }
 
-/// Writes the settings so that they can be sent back.
+/// Converts the cluster settings to their API form, which a client can send back in an update.
 fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
     let default = ClusterSpec::default();
     let external_ca = |service: &ExternalCa| wire::ExternalCa {
@@ -241,7 +241,8 @@ pub(crate) fn write(cluster: &Cluster, shoal_fields: bool) -> wire::Swarm {
     }
 }
 
-/// Writes the roots that a node or the cluster trusts, and the one that signs its certificates.
+/// Converts the root certificates that a node or the cluster trusts, and the issuer of its
+/// certificates, to their API form.
 pub(super) fn tls_info(trust: &Trust, issuer_der: &[u8]) -> TlsInfo {
     let roots = [&trust.root_der].into_iter().chain(&trust.other_root_der);
     let (subject, key) = import::subject_and_key(issuer_der).unwrap_or_default();

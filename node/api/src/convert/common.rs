@@ -14,7 +14,7 @@ pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &BodyPath) -> ApiRes
         .is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL"))
     {
         // In this case Docker also runs the container without a health check.
-        at.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
+        at.warn("the health check is disabled: its test must begin with NONE, CMD or CMD-SHELL");
         check.test = HealthConfig::disabled().test;
     }
     let amount = |name: &str, value: i64| {

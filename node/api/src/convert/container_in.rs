@@ -32,7 +32,7 @@ pub(crate) fn container_config(
         open_stdin: body.open_stdin,
         stdin_once: body.stdin_once,
         env: body.env.unwrap_or_default(),
-        // Docker reads an empty command as the image's own.
+        // As in Docker, an empty command means the image's default command.
         cmd: body.cmd.and_then(non_empty),
         entrypoint: body.entrypoint,
         shell: body.shell.unwrap_or_default(),

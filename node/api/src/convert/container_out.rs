@@ -1,4 +1,4 @@
-//! Writes containers: the list and the inspection.
+//! Converts containers to their API form, for list and inspect responses.
 
 use super::network_out::text;
 use super::{common, endpoint_out, host_out};
@@ -51,7 +51,7 @@ pub(crate) fn summary(
     }
 }
 
-/// The published ports, and those that are only declared.
+/// Returns the container's published ports, and the ports that it only exposes.
 fn ports(info: &ContainerInfo) -> Vec<wire::PortSummary> {
     let published = &info.network.ports;
     let declared = info.config.exposed_ports.iter().filter(|port| {

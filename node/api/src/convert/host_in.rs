@@ -106,7 +106,7 @@ pub(crate) fn console_size(
     }
 }
 
-/// `None`: the daemon's default.
+/// Parses a namespace mode. Empty text yields `None`, which means the daemon's default.
 fn namespace(text: &str, noun: &str) -> ApiResult<Option<NamespaceMode>> {
     Ok((!text.is_empty()).then(|| NamespaceMode::parse(noun, text)).transpose()?)
 }

@@ -1,6 +1,7 @@
 //! Writes a container's `HostConfig` and its mounts.
 //!
-//! Defaults are filled in as Docker does it. Posting the result makes the same container.
+//! Defaults are filled in as Docker does. Sending the result in a create request produces an
+//! identical container.
 
 use super::{common, endpoint_out, limits, mount};
 use shoal_engine::info::{MountPoint, MountPointKind};
@@ -126,7 +127,8 @@ fn device_request(request: &DeviceRequest) -> wire::DeviceRequest {
     }
 }
 
-/// Writes `Mounts`. Docker lists a tmpfs only if `--mount` made it.
+/// Builds the `Mounts` field. As in Docker, a tmpfs is listed only if it was specified with
+/// `--mount`.
 pub(super) fn mount_points(info: &ContainerInfo) -> Vec<container::MountPoint> {
     let is_short_tmpfs = |point: &&MountPoint| {
         let mut targets = info.config.host.tmpfs.keys();

@@ -16,7 +16,8 @@ const ARCHITECTURES: [&str; 9] =
 const OTHER_SYSTEMS: [&str; 7] =
     ["darwin", "freebsd", "macos", "netbsd", "openbsd", "solaris", "windows"];
 
-/// The parameter `tag` holds a tag or a digest, and replaces the tag of `name`.
+/// Combines `name` with the parameter `tag`, which contains a tag or a digest and replaces any tag
+/// in `name`.
 pub(crate) fn with_tag(name: &str, params: &Params) -> String {
     let Some(tag) = params.get("tag") else {
         return name.to_owned();
@@ -35,15 +36,15 @@ pub(crate) fn body_reader(request: Request) -> impl tokio::io::AsyncRead + Send 
     Box::pin(StreamReader::new(data.map_err(std::io::Error::other)))
 }
 
-/// Reads the credentials of a pull or push. As in Docker, a malformed header means none: aiodocker
-/// sends `placeholder`.
+/// Reads the credentials of a pull or push. As in Docker, a malformed header is treated as no
+/// credentials, because aiodocker sends the text `placeholder`.
 pub(crate) fn registry_auth(headers: &HeaderMap) -> Option<RegistryAuth> {
     let header = headers.get("x-registry-auth")?.to_str().ok()?;
     let read = RegistryAuth::from_header(header);
     read.inspect_err(|err| tracing::debug!(%err, "credentials were ignored")).ok()?
 }
 
-/// The name that `repo` and `tag` give to an image.
+/// Returns the new image name that the parameters `repo` and `tag` specify.
 pub(crate) fn new_name(params: &Params) -> ApiResult<Option<Reference>> {
     Ok(params.get("repo").map(|repo| shoal_engine::new_tag(&with_tag(repo, params))).transpose()?)
 }
@@ -69,7 +70,7 @@ pub(crate) fn target_platform(params: &Params) -> ApiResult<Option<Platform>> {
     Err(ApiError::bad_request(format!("invalid platform `{text}`: {reason}")))
 }
 
-/// A parameter that selects among the platforms of an image, as a JSON object.
+/// Reads a parameter that selects one platform of an image. Its value is a JSON object.
 pub(crate) fn selected_platform(params: &Params, key: &str) -> ApiResult<Option<Platform>> {
     if params.all(key).len() > 1 {
         return Err(ApiError::field(key, "multiple platforms are not supported: name only one"));
@@ -110,7 +111,7 @@ pub(crate) fn check_platform(
     }
 }
 
-/// A filter that is true or false.
+/// Reads a boolean filter. Returns `None` if the filter is absent.
 pub(crate) fn switch(filters: &Filters, key: &str) -> ApiResult<Option<bool>> {
     match filters.get(key).map(|values| values.join(" ").to_ascii_lowercase()).as_deref() {
         None | Some("") => Ok(None),

@@ -10,7 +10,7 @@ use shoal_wire::docker::image as wire;
 use shoal_wire::docker::progress::{Message, ProgressDetail};
 use shoal_wire::go::{self, non_empty};
 
-/// The fields of a container's configuration that an image has too.
+/// The container configuration fields that also exist in an image's configuration.
 pub(crate) const SETTINGS: [&str; 13] = [
     "User",
     "ExposedPorts",
@@ -174,7 +174,8 @@ pub(crate) fn descriptor(json: Value) -> wire::Descriptor {
     go::decode(json).map(|it| it.value).unwrap_or_default()
 }
 
-/// Writes what `manifests=1` asks for. `containers` are the ids of those that use the image.
+/// Builds the manifest list that is returned for `manifests=1`. `containers` are the ids of the
+/// containers that use the image.
 pub(crate) fn manifests(
     image: &Image,
     all: &Variants,
@@ -231,7 +232,7 @@ pub(crate) fn progress(event: &Progress) -> Message {
     }
 }
 
-/// The bar that Docker's daemon draws for clients without a terminal.
+/// Renders the text progress bar that Docker's daemon sends for clients without a terminal.
 fn bar(current: u64, total: u64) -> String {
     const WIDTH: u64 = 50;
     let done = current.saturating_mul(WIDTH).checked_div(total).unwrap_or(0).min(WIDTH) as usize;
@@ -251,7 +252,7 @@ fn bytes(count: u64) -> String {
     format!("{value:.3}TB")
 }
 
-/// A registry's information about a name.
+/// Converts a registry's information about an image name to its API form.
 pub(crate) fn distribution(found: &Distribution) -> wire::DistributionInspect {
     let platforms = found.platforms.iter().map(|platform| wire::Platform {
         architecture: platform.architecture.clone(),

@@ -35,7 +35,7 @@ pub(crate) fn take(host: &mut HostConfig, at: &BodyPath) -> ApiResult<ResourceLi
         cpu_rt_runtime_us: mem::take(&mut host.cpu_realtime_runtime),
         cpuset_cpus: mem::take(&mut host.cpuset_cpus),
         cpuset_mems: mem::take(&mut host.cpuset_mems),
-        // In an update, zero lifts the limit.
+        // In an update, zero removes the limit.
         pids_limit: host.pids_limit.take().map_or(0, |limit| if limit > 0 { limit } else { -1 }),
         blkio_weight: mem::take(&mut host.blkio_weight),
         block_devices: take_block_devices(host, at),

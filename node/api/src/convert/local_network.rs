@@ -1,4 +1,4 @@
-//! Reads and writes the networks of this node alone.
+//! Converts node-local networks to and from their API form.
 
 use super::{network_in, network_out};
 use crate::body::BodyPath;
@@ -78,7 +78,7 @@ pub(crate) fn for_cluster(request: NetworkCreate) -> ApiResult<NetworkSpec> {
         (
             "ConfigOnly",
             network.config_only,
-            "a configuration network is local: leave the scope out",
+            "a config-only network is always local: omit the scope",
         ),
         ("EnableIPv4", ipv4 == Some(false), "IPv4 cannot be disabled in a Swarm scoped network"),
         ("IPAM.Options", !network.ipam_options.is_empty(), "the address allocator has no options"),
@@ -127,7 +127,7 @@ fn pool(config: wire::IpamConfig, at: &BodyPath) -> ApiResult<Option<Pool>> {
     }))
 }
 
-/// Writes a network as lists show it.
+/// Converts a network to its API form for a list response.
 pub(crate) fn summary(network: &Network) -> wire::Network {
     let pool = |it: &Pool| network_out::pool(it.subnet, it.range, it.gateway, &it.auxiliary);
     let of_cluster = network.labels.get(CLUSTER_NETWORK_LABEL);
@@ -155,7 +155,7 @@ pub(crate) fn summary(network: &Network) -> wire::Network {
     }
 }
 
-/// Writes a network as its inspection shows it.
+/// Converts a network to its API form for an inspect response.
 pub(crate) fn inspect(info: &NetworkInfo, version: ApiVersion) -> wire::Network {
     let subnets = info.network.pools.iter().zip(&info.usage).map(|(pool, usage)| {
         let usage = wire::SubnetStatus { in_use: usage.in_use, available: usage.available };

@@ -28,7 +28,8 @@ pub(crate) fn volume(info: &VolumeInfo) -> Volume {
     }
 }
 
-/// Writes an event as one object, unless the client's version does not know its kind.
+/// Converts an event to its API form. Returns `None` if the client's API version predates this kind
+/// of event.
 pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
     if version.before(46) && event.kind == EventType::Image && event.action == "create" {
         return None;
@@ -50,7 +51,7 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
     })
 }
 
-/// Writes the part of `GET /info` that the engine knows.
+/// Builds the part of the `GET /info` response that comes from the engine.
 pub(crate) fn info(info: EngineInfo, policy: &Policy, version: ApiVersion) -> wire::Info {
     let commit = wire::Commit { id: String::new(), expected: version.before(49).then(String::new) };
     // The fields about bridge netfilter are obsolete, and always false in Docker. Clients before
@@ -117,7 +118,7 @@ pub(crate) fn info(info: EngineInfo, policy: &Policy, version: ApiVersion) -> wi
     }
 }
 
-/// Writes what a node knows about its cluster without asking the managers.
+/// Builds the cluster information that a node has locally, without querying the managers.
 pub(crate) fn swarm(local: &LocalNode) -> wire::SwarmInfo {
     let managers = local.managers.iter().map(|peer| wire::RemoteManager {
         node_id: peer.node_id.to_string(),

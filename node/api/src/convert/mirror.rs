@@ -1,4 +1,4 @@
-//! Enums that the API and the model have with the same variants.
+//! Conversions between API enums and model enums that have the same variants.
 
 use shoal_model::cluster::node;
 use shoal_model::primitives::schedule;
@@ -6,11 +6,11 @@ use shoal_model::service;
 use shoal_model::spec;
 use shoal_wire::docker as wire;
 
-/// An enum that has a counterpart on the other side of the API.
+/// An API enum with a counterpart in the model, or vice versa.
 pub(crate) trait Mirror {
     type Other;
 
-    /// The variant of the same name.
+    /// Returns the counterpart's variant of the same name.
     fn mirror(self) -> Self::Other;
 }
 

@@ -39,9 +39,9 @@ pub(crate) fn network_spec(body: wire::NetworkCreate, at: &BodyPath) -> ApiResul
     if body.enable_ipv4 == Some(false) {
         return Err(at.error("EnableIPv4", "IPv4 cannot be disabled in a Swarm scoped network"));
     }
-    let why = "a configuration network is local: leave the driver out";
+    let why = "a config-only network is always local: omit the driver";
     at.refuse("ConfigOnly", body.config_only, why)?;
-    let why = "an overlay has the same settings on every node";
+    let why = "an overlay network has the same settings on every node";
     at.refuse("ConfigFrom", !body.config_from.network.is_empty(), why)?;
     Ok(NetworkSpec {
         name,
@@ -102,7 +102,7 @@ fn ipam(ipam: wire::Ipam, at: &BodyPath) -> ApiResult<Vec<IpamConfig>> {
     Ok(configs.into_iter().flatten().collect())
 }
 
-/// An empty entry, which some clients send, counts as absent.
+/// Reads an IPAM configuration. An empty entry, which some clients send, is treated as absent.
 pub(super) fn ipam_config(
     config: &wire::IpamConfig,
     at: &BodyPath,

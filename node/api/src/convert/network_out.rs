@@ -13,19 +13,19 @@ use shoal_wire::docker::network as wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The data that an inspection has besides the network itself.
+/// The additional data that an inspect response shows along with the network.
 #[derive(Default)]
 pub(crate) struct Around<'a> {
-    /// Containers of this node that are in it.
+    /// This node's containers that are attached to the network.
     pub(crate) containers: Vec<(ContainerId, String, ShownEndpoint)>,
     pub(crate) nodes: &'a [NodeView],
-    /// Published ports of its services.
+    /// The published ports of the services in the network.
     pub(crate) ports: BTreeMap<ServiceId, Vec<PortConfig>>,
     /// Whether to include services and their tasks.
     pub(crate) verbose: bool,
 }
 
-/// Writes a network as lists show it.
+/// Converts a network to its API form for a list response.
 pub(crate) fn summary(network: &Network) -> wire::Network {
     let spec = &network.spec;
     let mut out = wire::Network {
@@ -78,12 +78,12 @@ pub(super) fn pool(
     }
 }
 
-/// The API writes a missing address as empty text.
+/// Formats an optional address. The API represents a missing address as an empty string.
 pub(super) fn text(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// How full the IPv4 subnet of an overlay is.
+/// Returns the address usage of an overlay network's IPv4 subnet.
 pub(crate) fn status(view: &NetworkView) -> wire::NetworkStatus {
     let Subnets { ipv4, gateway, range, .. } = view.network.subnets;
     let ends = view.endpoints.iter().flat_map(|end| &end.endpoints);
@@ -136,7 +136,7 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
     state.networks.values().map(view).collect()
 }
 
-/// The subnets as they were given out.
+/// Converts a network's allocated subnets to IPAM configuration entries.
 pub(super) fn ipam(subnets: &Subnets) -> Vec<wire::IpamConfig> {
     let range = (subnets.range != subnets.ipv4).then_some(subnets.range);
     let none = BTreeMap::new();
@@ -146,7 +146,7 @@ pub(super) fn ipam(subnets: &Subnets) -> Vec<wire::IpamConfig> {
     [ipv4].into_iter().chain(ipv6).collect()
 }
 
-/// Writes a network as its inspection shows it.
+/// Converts a network to its API form for an inspect response.
 pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> wire::Network {
     let mut containers: BTreeMap<_, _> = around.containers.iter().map(container).collect();
     if !containers.is_empty() && view.network.spec.local.is_none() {
@@ -200,14 +200,14 @@ fn peers(view: &NetworkView, around: &Around<'_>) -> Vec<wire::Peer> {
     view.leases.iter().filter_map(peer).collect()
 }
 
-/// The blocks of a lease in both families.
+/// Returns the IPv4 and IPv6 address blocks of a lease.
 fn blocks(lease: &AddressLease, subnets: &Subnets) -> Vec<String> {
     let ipv4 = lease.blocks.iter().map(ToString::to_string);
     let ipv6 = lease.blocks.iter().filter_map(|block| subnets.ipv6_block(*block));
     ipv4.chain(ipv6.map(|block| block.to_string())).collect()
 }
 
-/// Where other nodes reach the node.
+/// Returns the address at which other nodes reach the node.
 fn address(known: &NodeView) -> String {
     known.node.status.addr.clone()
 }
@@ -256,7 +256,8 @@ fn host(nodes: &[NodeView], id: NodeId) -> String {
     node.map(address).unwrap_or_default()
 }
 
-/// Docker's endpoints have ids of their own; ours are identified by owner and network.
+/// Derives an endpoint id from its owner and network. Docker's API needs an id, but Shoal's
+/// endpoints have none of their own.
 pub(crate) fn endpoint_id(owner: &str, network: &str) -> String {
     // FNV-1a, four times with different seeds: the id only has to be stable, and to differ if the
     // owner or the network does.

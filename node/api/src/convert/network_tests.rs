@@ -1,4 +1,5 @@
-//! Networks are read as Docker's clients mean them, and written as Docker's types have them.
+//! Tests that networks are parsed as Docker's clients intend, and that the output matches Docker's
+//! types.
 
 use super::network_out::{self, Around};
 use super::service_networks::{self, NamedNetwork};
@@ -91,7 +92,8 @@ fn what_a_network_can_not_be_is_refused_by_name() {
         ),
         (
             with("ConfigOnly", json!(true)),
-            "field `ConfigOnly` is not supported: a configuration network is local: leave the driver out",
+            "field `ConfigOnly` is not supported: a config-only network is always local: \
+             omit the driver",
         ),
         (
             with("Options", json!({"mtu": "100"})),
@@ -128,7 +130,7 @@ fn networks_are_found_by_id_then_name_then_prefix() {
     let known: Vec<_> = [
         (NetworkId::from_bits(1), "front".to_owned()),
         (NetworkId::from_bits(2), "back".to_owned()),
-        // One network's name is another's id.
+        // This network's name equals the first network's id, to test the lookup order.
         (NetworkId::from_bits(3), NetworkId::from_bits(1).to_string()),
     ]
     .map(|(id, name)| (id, NetworkSpec { name, ..NetworkSpec::default() }))
@@ -347,7 +349,8 @@ fn a_task_shows_its_networks_with_their_prefixes() {
     let written = json!([task::attachment(&place(131), Some(&network()))]);
     assert_eq!(written[0]["Network"]["Spec"]["Name"], "backend");
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/24", "fd00:5::83/64"]));
-    // A network that is being removed: the addresses stand on their own.
+    // If the network is being removed, its subnet is unknown, so each address is written as a /32
+    // or /128.
     let written = json!([task::attachment(&place(131), None)]);
     assert_eq!(written[0]["Addresses"], json!(["10.0.5.131/32", "fd00:5::83/128"]));
 }

@@ -1,4 +1,4 @@
-//! Reads and writes machines of the cluster.
+//! Converts the cluster's nodes to and from their API form.
 
 use super::cluster::tls_info;
 use super::local_out::NETWORK_DRIVERS;
@@ -15,7 +15,7 @@ use shoal_model::volume::BtrfsSupport;
 use shoal_wire::docker::node::{self as wire, Reachability};
 use shoal_wire::docker::task_spec::Platform;
 
-/// Reads the body of a change of a node.
+/// Reads the body of a node update request.
 pub(crate) fn read_spec(body: wire::NodeSpec, at: &BodyPath) -> ApiResult<NodeSpec> {
     let wire::NodeSpec { name, labels, role, availability } = body;
     let role = role.ok_or_else(|| at.error("Role", "expected worker or manager"))?.mirror();
@@ -32,7 +32,7 @@ pub(crate) fn write(view: &NodeView) -> wire::Node {
         (true, true) => Some("the machine was shut down".to_owned()),
         (false, _) => Some(node.status.message.clone()).filter(|it| !it.is_empty()),
     };
-    let shortage = node.disk_shortage().map(|it| format!("{it}: the node takes no new tasks"));
+    let shortage = node.disk_shortage().map(|it| format!("{it}: the node accepts no new tasks"));
     let messages: Vec<_> = reason.or(shortage).into_iter().chain(node.corrections()).collect();
     let (version, created_at, updated_at) = common::meta(&node.meta);
     wire::Node {

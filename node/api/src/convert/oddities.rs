@@ -32,7 +32,7 @@ pub(super) fn settle(spec: &mut ServiceSpec, networks: &mut [NamedNetwork]) -> V
         spec.rollback.failure_action = FailureAction::Pause;
     }
     if spec.labels.remove("").or(spec.task.container.labels.remove("")).is_some() {
-        warn("a label without a name was left out");
+        warn("a label without a name was ignored");
     }
     task(&mut spec.task, &mut warn);
     networks.iter_mut().for_each(|other| network(other, &mut warn));
@@ -53,7 +53,7 @@ fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
         [(hosts, 2), (&mut dns.nameservers, 1), (&mut dns.search, 1), (&mut dns.options, 1)];
     for (list, words_min) in lists {
         if list.extract_if(.., |it| it.split_whitespace().count() < words_min).count() > 0 {
-            warn("an incomplete entry of the hosts or of the DNS settings was left out");
+            warn("an incomplete entry in the hosts or DNS settings was ignored");
         }
     }
     for used in spec.container.secrets.iter_mut().filter(|secret| secret.mode > PERMISSION_BITS) {
@@ -62,7 +62,7 @@ fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
         let given = used.mode;
         used.mode &= PERMISSION_BITS;
         warn(&format!(
-            "{kind} `{name}` gets the mode 0{:o}, the permission bits of the decimal number {given}: \
+            "{kind} `{name}` gets the mode 0{:o}, because {given} was read as a decimal number: \
              write an octal mode with a leading zero",
             used.mode
         ));

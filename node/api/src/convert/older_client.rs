@@ -81,7 +81,8 @@ fn keep_in_mount(sent: &mut Mount, stored: Mount, client: ApiVersion) {
     keep(client, 48, &mut sent.image_options.subpath, stored.image_options.subpath);
 }
 
-/// Keeps one field, which came with version `1.<minor>` of the API.
+/// Restores an empty field to its stored value if the client predates API version `1.<minor>`,
+/// which introduced that field.
 fn keep<T: Default + PartialEq>(client: ApiVersion, minor: u32, sent: &mut T, stored: T) {
     if client.before(minor) && is_default(sent) {
         *sent = stored;
@@ -123,7 +124,7 @@ mod tests {
         read(&spec, task_spec::read).unwrap().0
     }
 
-    /// What is left of [`stored`] in a client that knows none of the listed fields.
+    /// Returns [`stored`] as it is sent back by an old client that drops all of the listed fields.
     fn echo() -> Value {
         json!({
             "ContainerSpec": {

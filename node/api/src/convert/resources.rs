@@ -30,7 +30,11 @@ pub(super) fn read(
         let (field, key, count) = match entry.named_resource_spec {
             Some(named) => {
                 let is_both = discrete != wire::DiscreteResource::default();
-                at.refuse("DiscreteResourceSpec", is_both, "an entry is either named or discrete")?;
+                at.refuse(
+                    "DiscreteResourceSpec",
+                    is_both,
+                    "a generic resource must be either named or discrete, not both",
+                )?;
                 ("NamedResourceSpec.Kind", format!("{}={}", named.kind, named.value), 1)
             }
             None => ("DiscreteResourceSpec.Kind", discrete.kind, discrete.value),
@@ -61,7 +65,7 @@ pub(super) fn write(spec: &TaskSpec) -> wire::ResourceRequirements {
     }
 }
 
-/// Writes what a node has.
+/// Converts a node's resources to their API form.
 pub(super) fn of_node(resources: Resources, generic: &GenericResources) -> wire::Reservations {
     let entries = generic.iter().flat_map(|(kind, resource)| match resource {
         model::GenericResource::Discrete(count) => vec![GenericResource::discrete(kind, *count)],

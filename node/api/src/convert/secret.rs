@@ -35,12 +35,16 @@ pub(crate) fn read(
         return Err(at.error("Templating.Options", "the template driver has no options"));
     }
     let has_driver = !is_default(&body.driver.unwrap_or_default());
-    at.refuse("Driver", has_driver, "plugins are not supported: the cluster keeps the data")?;
+    at.refuse(
+        "Driver",
+        has_driver,
+        "plugins are not supported: the cluster stores the data itself",
+    )?;
     let spec = SecretSpec { kind, name: body.name, labels: body.labels, templated, on_change };
     Ok((Box::new(spec), Redacted(body.data.unwrap_or_default().0)))
 }
 
-/// Writes a secret or a config, with Shoal's own settings in their fields.
+/// Converts a secret or a config to its API form, with Shoal-specific settings in dedicated fields.
 pub(crate) fn write(secret: &Secret) -> wire::Secret {
     let SecretSpec { kind, name, labels, templated, on_change } = secret.spec.clone();
     let spec = wire::SecretSpec {

@@ -16,18 +16,18 @@ use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::value::Version;
 
-/// Grace before SIGKILL when the spec names none, in nanoseconds.
+/// The grace period before SIGKILL if the spec sets none, in nanoseconds.
 const STOP_GRACE_DEFAULT_NS: u64 = 10_000_000_000;
 
-/// What a client may request along with a service.
+/// The optional details that a client may request with a service.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ServiceDetail {
-    /// The numbers of tasks (`status=true`).
+    /// Whether to include task counts (`status=true`).
     pub(crate) status: bool,
-    /// Defaults in place of absent fields (`insertDefaults=true`).
+    /// Whether to fill absent fields with their defaults (`insertDefaults=true`).
     pub(crate) defaults: bool,
-    /// Shoal's own settings in their fields. Otherwise the specs have the form that Docker's
-    /// clients can send back.
+    /// Whether to return Shoal-specific settings in dedicated fields. Otherwise specs are returned
+    /// in a form that Docker's clients can send back.
     pub(crate) shoal_fields: bool,
 }
 
@@ -44,7 +44,8 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
     let spec =
         if detail.defaults { with_defaults(service) } else { service_spec::write(&service.spec) };
     let spec = for_client(spec);
-    // The object's ports have the numbers that were assigned.
+    // Prefer the service's ports to those in its spec, because they include the assigned port
+    // numbers.
     let ports =
         if service.ports.is_empty() { &service.spec.endpoint.ports } else { &service.ports };
     let secrets = service.spec.task.container.secrets.iter();
@@ -144,7 +145,7 @@ pub(crate) fn remove_inserted_defaults(body: &mut wire::ServiceSpec, stored: &Se
     }
 }
 
-/// Writes how a service is updated.
+/// Converts a service's update rules to their API form.
 pub(crate) fn write_rules(rules: Rules) -> wire::UpdateRules {
     wire::UpdateRules {
         order: rules.order.mirror(),

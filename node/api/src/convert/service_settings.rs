@@ -169,7 +169,7 @@ fn read_autoscale(given: &autoscale::Autoscale, at: &BodyPath) -> ApiResult<Opti
         None if is_default(given) => Ok(None),
         None => Err(at.error(
             "Replicas",
-            "there is no range: use `--autoscale`, or set `shoal.autoscale` too",
+            "no replica range is set: use `--autoscale`, or set `shoal.autoscale` too",
         )),
     }
 }
@@ -188,7 +188,7 @@ fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &BodyPath) -> ApiResult<O
     let Some(check) = check else {
         let flag = kind.as_str();
         let label = kind.label();
-        let reason = format!("there is no such probe: use `--{flag}`, or set `{label}` too");
+        let reason = format!("the probe has no check: use `--{flag}`, or set `{label}` too");
         return Err(at.error("Check", reason));
     };
     if kind == ProbeKind::Readiness && start_period_ms != 0 {

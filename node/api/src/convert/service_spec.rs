@@ -36,8 +36,8 @@ impl ReadSpec {
         &self.spec.name
     }
 
-    /// Keeps the replicas of the service that the spec updates, unless the spec has a number of its
-    /// own.
+    /// If this spec sets no replica count, copies the count from `stored`, the spec that it
+    /// updates.
     pub(crate) fn keep_replicas_of(&mut self, stored: &ServiceSpec) {
         if self.lacks_replicas && stored.mode_name() == self.spec.mode_name() {
             self.spec.mode = stored.mode.clone();
@@ -52,8 +52,8 @@ impl ReadSpec {
     }
 }
 
-/// Reads the body of a service's creation or change. Shoal's own settings may be in their fields or
-/// in labels.
+/// Reads the body of a service create or update request. Shoal-specific settings may be in
+/// dedicated fields or in labels.
 pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<ReadSpec> {
     body.labels_to_settings().map_err(|err| at.label_error(err))?;
     let omitted = OmittedSections {
@@ -92,8 +92,8 @@ pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<Read
     Ok(ReadSpec { spec, networks, lacks_replicas })
 }
 
-/// Writes a spec, with Shoal's own settings in their fields, and without the sections that the
-/// client omitted.
+/// Converts a spec to its API form, with Shoal-specific settings in dedicated fields. Sections that
+/// the client omitted are left out.
 pub(crate) fn write(spec: &ServiceSpec) -> wire::ServiceSpec {
     let mut out = write_whole(spec);
     out.endpoint_spec.take_if(|_| spec.omitted.endpoint);
@@ -207,8 +207,8 @@ fn read_port(port: wire::PortConfig, at: &BodyPath) -> ApiResult<PortConfig> {
         wire::Protocol::Tcp => Protocol::Tcp,
         wire::Protocol::Udp => Protocol::Udp,
         wire::Protocol::Sctp => {
-            let reason =
-                "a service can't publish SCTP: put it into the network `host`, without ports";
+            let reason = "a service can't publish SCTP ports: attach it to the network `host` and \
+                 publish no ports";
             return Err(at.error("Protocol", reason));
         }
     };

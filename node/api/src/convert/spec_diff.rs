@@ -1,4 +1,4 @@
-//! The differences between two specs of a service, by the fields of Docker's API.
+//! Computes the differences between two specs of a service, in terms of the fields of Docker's API.
 
 use super::service_spec;
 use serde_json::Value;
@@ -12,8 +12,8 @@ const CONTAINER: &str = "TaskTemplate.ContainerSpec";
 
 type Leaves = BTreeMap<String, Value>;
 
-/// `Field`, `Old` and `New` of each difference; unset values are null. Without `old`, compares with
-/// the defaults.
+/// Returns the `Field`, `Old` and `New` of each difference. Unset values are null. If `old` is
+/// `None`, the spec is compared with the defaults.
 pub(crate) fn changes(
     old: Option<&ServiceSpec>,
     new: &ServiceSpec,

@@ -1,4 +1,4 @@
-//! Writes progress, and the versions of stacks.
+//! Converts service progress and stack versions to their API form.
 
 use super::variables::write_filling;
 use crate::task_list::Origin;
@@ -40,7 +40,8 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
     }
 }
 
-/// The progress of one service, with the update that it is about.
+/// Converts one service's progress to its API form, and adds the update to which that progress
+/// refers.
 pub(crate) fn progress_of(service: &Service, own: ServiceProgress) -> progress::Progress {
     progress::Progress {
         // A scheduled job reports no generation, because its spec version increases with each run.

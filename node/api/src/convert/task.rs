@@ -28,7 +28,8 @@ pub(crate) fn write(task: &Task, networks: &BTreeMap<NetworkId, Network>) -> wir
         service_id: task.service_id.to_string(),
         status: status(task),
         desired_state: desired_state(task).mirror(),
-        // Docker counts the slots of a job from 0, and its client waits for exactly those.
+        // Docker numbers a job's slots from 0, and its client waits for exactly those slot numbers,
+        // so subtract one for a job.
         slot: (task.slot != 0).then(|| task.slot - u64::from(task.of_job)),
         job_iteration: task.of_job.then_some(Version { index: task.spec_version }),
         node_id: task.node_id.map(|id| id.to_string()).unwrap_or_default(),
@@ -82,7 +83,8 @@ fn shown_state(task: &Task) -> TaskState {
     }
 }
 
-/// The task's error; for a task without a node, each node's reason for refusing it.
+/// Returns the task's error message. For a task that could not be scheduled, the message lists why
+/// the nodes were unsuitable.
 fn error_text(status: &TaskStatus) -> String {
     if !status.err.is_empty() || status.refusals.is_empty() {
         return status.err.clone();
@@ -100,7 +102,8 @@ fn exit(exit: &ExitRecord) -> wire::Exit {
     }
 }
 
-/// `network` is `None` if it was removed.
+/// Converts a task's endpoint to a network attachment. `network` is `None` if the network was
+/// removed.
 pub(super) fn attachment(end: &Endpoint, network: Option<&Network>) -> wire::NetworkAttachment {
     let prefix = network.map_or(32, |network| network.subnets.ipv4.prefix_len());
     let prefix_ipv6 =

@@ -22,7 +22,7 @@ pub(super) fn read(
     }
     let container = read_container(spec.container_spec, &at.field("ContainerSpec"))?;
     at.refuse("PluginSpec", spec.plugin_spec.is_set(), "plugins are not supported")?;
-    let why = "containers are attached without a task: `run --network`";
+    let why = "network attachment tasks are not supported: attach a container with `run --network`";
     at.refuse("NetworkAttachmentSpec", spec.network_attachment_spec.is_set(), why)?;
     let (resources, generic_resources) =
         resources::read(spec.resources.unwrap_or_default(), &at.field("Resources"))?;
@@ -68,8 +68,8 @@ pub(super) fn write(spec: &TaskSpec) -> wire::TaskSpec {
     }
 }
 
-/// Docker's daemon writes `Healthcheck`, but its published schema has `HealthCheck`. Clients read
-/// one or the other.
+/// Adds `HealthCheck` as an alias of `Healthcheck`. Docker's daemon writes `Healthcheck`, but its
+/// published schema has `HealthCheck`, and clients read one or the other.
 pub(super) fn add_healthcheck_alias(spec: &mut wire::TaskSpec) {
     spec.container_spec.healthcheck_alias = spec.container_spec.healthcheck.clone();
 }
@@ -179,7 +179,11 @@ fn read_security_options(privileges: wire::Privileges, at: &BodyPath) -> ApiResu
         }
         options.push(format!("seccomp={}", String::from_utf8_lossy(&profile)));
     } else {
-        at.refuse("Seccomp.Profile", !profile.is_empty(), "it needs the mode `custom`")?;
+        at.refuse(
+            "Seccomp.Profile",
+            !profile.is_empty(),
+            "a profile requires the seccomp mode `custom`",
+        )?;
         options.extend(
             (seccomp.mode == SeccompMode::Unconfined).then(|| "seccomp=unconfined".to_owned()),
         );

@@ -35,7 +35,7 @@ struct Sent {
     body: Value,
 }
 
-/// Bodies that docker 20.10 and 28 sent for the commands that stand beside them.
+/// Returns request bodies recorded from docker 20.10 and 28, each with the command that sent it.
 fn sent() -> Vec<Sent> {
     serde_json::from_str(include_str!("../../fixtures/docker-client-requests.json")).unwrap()
 }
@@ -84,7 +84,7 @@ fn refusal(body: &Value) -> String {
         .to_string()
 }
 
-/// Every non-empty leaf of `part` is in `whole` too.
+/// Returns the non-empty leaves of `part` that are missing from `whole`.
 fn missing(path: &str, part: &Value, whole: &Value) -> Vec<String> {
     match part {
         Value::Object(map) => map
@@ -109,7 +109,7 @@ fn same(a: &Value, b: &Value) -> bool {
     a == b || (a.as_f64().is_some() && a.as_f64() == b.as_f64())
 }
 
-/// Every name that is written is one of Docker's type, and of the right kind.
+/// Asserts that every field in `written` exists in Docker's type `T`, with a matching JSON type.
 pub(super) fn conforms<T: DeserializeOwned + Serialize>(written: &impl Serialize) {
     let written = &without_second_names(&json!(written));
     let typed: T = serde_json::from_value(written.clone())
@@ -232,7 +232,8 @@ fn full_service() -> ServiceSpec {
         allow: vec!["192.168.1.1/32".parse().unwrap()],
         ..PortConfig::default()
     });
-    // The order says which network published ports lead to.
+    // The order of the networks must be preserved, because it determines which network published
+    // ports lead to.
     spec.task.networks = vec![
         NetworkAttachment { network_id: NetworkId::from_bits(2), aliases: vec!["db".into()] },
         NetworkAttachment { network_id: NetworkId::from_bits(1), aliases: Vec::new() },
@@ -272,11 +273,12 @@ fn a_whole_service_survives_read_modify_write() {
     let written = for_docker(&spec);
     conforms::<docker::ServiceSpec>(&written);
     assert_eq!(service_spec(&written), spec);
-    // A client that keeps to Docker's types writes back what it has read.
+    // Simulate a client that reads the spec into Docker's types and sends it back. No setting may
+    // be lost.
     let typed: docker::ServiceSpec = serde_json::from_value(written).unwrap();
     let sent_back = serde_json::to_value(typed).unwrap();
     assert_eq!(service_spec(&sent_back), spec);
-    // Our own client gets the settings in fields, and no labels for them.
+    // Shoal's own client gets the Shoal-specific settings in fields rather than in labels.
     let in_fields = json!(service_spec::write(&spec));
     assert_eq!(in_fields["Labels"], json!(spec.labels));
     assert_eq!(service_spec(&in_fields), spec);
@@ -333,7 +335,8 @@ fn what_is_not_understood_is_refused_by_name() {
         ),
         (
             with(&["EndpointSpec"], json!({"Ports": [{"TargetPort": 1, "Protocol": "sctp"}]})),
-            "invalid `EndpointSpec.Ports[0].Protocol`: a service can't publish SCTP: put it into the network `host`, without ports",
+            "invalid `EndpointSpec.Ports[0].Protocol`: a service can't publish SCTP ports: \
+             attach it to the network `host` and publish no ports",
         ),
         (
             with(&["TaskTemplate", "RestartPolicy"], json!({"Condition": "sometimes"})),
@@ -480,7 +483,8 @@ fn containers_are_written_in_dockers_types() {
     assert_eq!(whole["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"], "8080");
     assert_eq!(whole["State"]["FinishedAt"], "0001-01-01T00:00:00Z");
     assert_eq!(whole["Config"]["Cmd"], json!(["sh", "-c", "echo hi"]));
-    // These three went with version 1.52, but clients of older versions read them.
+    // These fields were removed in API 1.52, but older clients read them. Check that they are
+    // present, and remove them before comparing with Docker's type.
     let network = whole["NetworkSettings"].as_object_mut().unwrap();
     for old in ["IPAddress", "IPPrefixLen", "Gateway", "MacAddress"] {
         assert!(network.remove(old).is_some(), "{old}");
@@ -600,7 +604,7 @@ fn nodes_are_written_and_read_in_dockers_types() {
         cluster_level: 1,
     };
     let mut written = json!(node::write(&view));
-    // This field is Shoal's own.
+    // This field is Shoal-specific, so take it out before comparing with Docker's type.
     assert_eq!(written["MissingPrograms"].take(), json!(["btrfs"]));
     conforms::<docker::Node>(&written);
     assert_eq!(written["ManagerStatus"]["Leader"], true);

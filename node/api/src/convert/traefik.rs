@@ -9,7 +9,7 @@ use shoal_model::route::traefik::{EntryPoint, LabelRoute, TraefikSettings};
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::plan::Change;
 
-/// An absent setting keeps its value from `base`.
+/// Reads the settings for Traefik's labels. An absent setting keeps its value from `base`.
 pub(crate) fn read(
     given: &ClusterSettings,
     base: &ClusterSpec,
@@ -57,7 +57,8 @@ pub(super) fn write(spec: &ClusterSpec) -> ClusterSettings {
     }
 }
 
-/// A line of the plan of `service`, such as `Route a.example.com` with `open: to web:80, no guard`.
+/// Converts a route change to a line in the plan for `service`, such as `Route a.example.com` with
+/// `open: to web:80, no guard`.
 pub(crate) fn write_change(change: &LabelRouteChange, service: &str) -> Option<Change> {
     let route = change.after.as_ref().or(change.before.as_ref())?;
     let owner =

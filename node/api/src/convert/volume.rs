@@ -26,7 +26,7 @@ use shoal_wire::v1::volume::{self as wire, HolderState, OperationKind, Operation
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The objects that volumes name by their ids.
+/// The nodes and services that volumes refer to by id.
 pub(crate) struct Surroundings {
     nodes: BTreeMap<NodeId, Node>,
     services: BTreeMap<ServiceId, Service>,

@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixStream;
 
-/// The largest query that is handled on the threads of the runtime. `SMALL_BODY_BYTES_MAX` is that
-/// limit for a JSON body.
+/// The largest query string that is handled directly on the async runtime's threads.
+/// `SMALL_BODY_BYTES_MAX` is the corresponding limit for a JSON body.
 const SMALL_QUERY_BYTES_MAX: usize = 512;
 const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 /// How long a stopping server waits for a connection that has no request in progress.

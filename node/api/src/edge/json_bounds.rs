@@ -42,7 +42,7 @@ struct JsonCounts {
     objects: usize,
     values: usize,
     quoting: Quoting,
-    /// The next value follows the name of a field.
+    /// Whether the next value follows a field name.
     is_in_field: bool,
 }
 
@@ -65,7 +65,7 @@ impl JsonCounts {
                     self.is_in_field = false;
                 }
                 (Quoting::Outside, b':') => self.is_in_field = true,
-                // In a list, `null` stands for an empty object.
+                // Count a `null` in a list as an object, because it is decoded as an empty object.
                 (Quoting::Outside, b'n') if !self.is_in_field => self.objects += 1,
                 (Quoting::Outside, b'"') | (Quoting::AfterBackslash, _) => {
                     self.quoting = Quoting::InString;

@@ -35,7 +35,7 @@ const SOCKET_MODE: u32 = 0o660;
 const READ_ONLY_SOCKET_MODE: u32 = 0o666;
 const READ_ONLY_DIRECTORY_MODE: u32 = 0o750;
 
-/// A connection that a listener has let in.
+/// An accepted connection and its authenticated caller.
 pub(crate) type Client = (UnixStream, Caller);
 
 /// Why a socket could not be bound.
@@ -71,7 +71,7 @@ fn failed(action: &'static str, address: &str) -> impl Fn(io::Error) -> BindErro
 /// The PEM files of a server that demands client certificates.
 #[derive(Debug, Clone)]
 pub struct TlsFiles {
-    /// The CAs whose clients are let in.
+    /// The file with the CAs that client certificates are verified against.
     pub authority: PathBuf,
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -107,11 +107,11 @@ impl TlsFiles {
     }
 }
 
-/// A listening socket. Clients wait in its queue until a server takes it. Its constructors need a
-/// runtime.
+/// A listening socket. Clients wait in its backlog until a server starts accepting. Its
+/// constructors must be called within a tokio runtime.
 pub struct Listener {
     kind: Kind,
-    /// Set for a unix socket with full access.
+    /// The socket's path. Set only for a unix socket with full access.
     pub(crate) path: Option<PathBuf>,
 }
 
@@ -169,7 +169,7 @@ impl Listener {
         Ok(Self { kind: Kind::Unix { listener, gid }, path })
     }
 
-    /// Passes on the clients that may use the API. Never returns.
+    /// Accepts connections, and sends those that may use the API to `clients`. Never returns.
     pub(crate) async fn admit(&self, clients: &mpsc::Sender<Client>) {
         let mut handshakes = VecDeque::new();
         let mut failing = false;
@@ -177,7 +177,8 @@ impl Listener {
         loop {
             let accepted = self.admit_one(clients, &mut handshakes, &mut refusals).await;
             if let Err(err) = &accepted {
-                // Most likely the daemon is out of descriptors until a connection ends.
+                // The daemon has most likely run out of file descriptors, which lasts until a
+                // connection ends. Log only the first of consecutive failures.
                 if !failing {
                     tracing::warn!(%err, "failed to accept a connection to the API socket");
                 }

@@ -1,4 +1,5 @@
-//! Where requests enter: who is calling, which permission a route needs, and what a reader may see.
+//! The entry point for requests: authenticates callers, checks each route's permission, and redacts
+//! responses for read-only callers.
 //!
 //! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the
 //! caller's permission before a handler sees the request. The leader authorizes access to cluster

@@ -16,8 +16,8 @@ pub(crate) enum PeerError {
     #[error("failed to read the peer's groups: {err}")]
     Groups { err: std::io::Error },
     #[error(
-        "permission denied: uid {uid} may not use the daemon's socket, whatever the mode of its file, \
-         because it gives root access: run the command as root, or {way_in}"
+        "permission denied: uid {uid} may not use the daemon's socket, regardless of its file \
+         mode, because the socket grants root access: run the command as root, or {way_in}"
     )]
     Denied { uid: u32, way_in: String },
 }
@@ -83,7 +83,8 @@ pub(crate) fn user_name(stream: &UnixStream) -> String {
     entry.and_then(|line| line.split(':').next()).map_or_else(|| format!("uid {uid}"), Into::into)
 }
 
-/// The number of a group, from /etc/group: a static binary can't ask the name service switch.
+/// Looks up a group's id in `/etc/group`. The file is read directly because a static binary can't
+/// use the name service switch.
 pub(crate) fn group_id(name: &str) -> Option<u32> {
     if let Ok(number) = name.parse() {
         return Some(number);

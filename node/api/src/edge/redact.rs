@@ -16,7 +16,7 @@ use shoal_wire::v1::status::Status;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The attribute of a service's event that says why the leader has changed it.
+/// The service event attribute that contains the reason why the leader changed the service.
 const REASON_ATTRIBUTE: &str = "reason";
 
 /// A value of this node that has a redacted form for read-only callers.
@@ -99,7 +99,8 @@ impl Redact for ContainerInfo {
     fn redacted(mut self) -> Self {
         self.state.error = hidden(&self.state.error);
         self.state.health = self.state.health.map(|health| Health { log: Vec::new(), ..health });
-        // The other fields are what the engine has chosen: ids, addresses and paths.
+        // The remaining fields are safe to show, because they are ids, addresses and paths that the
+        // engine has chosen.
         Self { config: self.config.redacted(), path: String::new(), args: Vec::new(), ..self }
     }
 }

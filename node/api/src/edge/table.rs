@@ -29,13 +29,13 @@ type ServeGrpc = fn(Api, Box<dyn Connection>) -> BoxFuture<'static, ()>;
 /// One row of the table.
 #[derive(Clone)]
 pub(crate) struct Route {
-    /// `None` stands for every method that has no row of its own.
+    /// The HTTP method. `None` matches every method that has no row of its own.
     pub(super) method: Option<Method>,
-    /// Without the version prefix, in axum's syntax.
+    /// The path in axum's syntax, without the version prefix.
     pub(super) path: String,
     pub(super) needs: Needs,
     pub(super) is_secret: bool,
-    /// Set for the routes of `/shoal/v1`.
+    /// The OpenAPI description. Set only for routes under `/shoal/v1`.
     pub(super) description: Option<Description>,
     target: Target,
 }
@@ -51,7 +51,7 @@ impl Route {
         Self { is_secret: true, ..self }
     }
 
-    /// The route as the audit log knows it.
+    /// Returns the audit log's description of the route.
     pub(crate) fn action(&self) -> Action {
         let may_write = self.needs.permission == Permission::Write;
         Action::of(self.method.as_ref(), &self.path, may_write, self.is_secret)
@@ -74,7 +74,7 @@ pub(super) struct Description {
     pub(super) answer: fn(&mut SchemaGenerator) -> Option<Schema>,
 }
 
-/// A row for one method, or for all that have no other row.
+/// Creates a route for one method, or for all methods that have no other route at this path.
 pub(crate) fn on<T>(
     method: Option<Method>,
     path: &str,
@@ -87,7 +87,7 @@ pub(crate) fn on<T>(
     Route { method, path: path.to_owned(), needs, is_secret: false, description: None, target }
 }
 
-/// Also answers `HEAD`, unless that has a row of its own.
+/// Creates a `GET` route. It also handles `HEAD`, unless the path has a separate route for `HEAD`.
 pub(crate) fn get<T>(path: &str, needs: Needs, handler: impl Handler<T, Api>) -> Route {
     on(Some(Method::GET), path, needs, handler)
 }

@@ -25,7 +25,8 @@ const TUNNELS_MAX: usize = 128;
 const AUTHOR_CHARS_MAX: usize = 256;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Opens tunnels into the tasks of this node. The daemon decides who may ask.
+/// Opens tunnels into the tasks of this node. The daemon is responsible for authorizing the
+/// callers.
 #[derive(Clone)]
 pub struct TaskTunnels {
     engine: EngineHandle,
@@ -66,7 +67,9 @@ impl TaskTunnels {
             let permit = self.permits.try_acquire();
             let opened = match permit {
                 Ok(_) => self.open(request).await,
-                Err(_) => Err(refusal(format!("it has {TUNNELS_MAX} tunnels open: close some"))),
+                Err(_) => Err(refusal(format!(
+                    "the node is at its limit of {TUNNELS_MAX} open tunnels: close some of them"
+                ))),
             };
             let end = match opened {
                 Ok(end) => end,
@@ -137,7 +140,10 @@ impl TaskTunnels {
             purpose,
             ..Caller::new(author, Permission::Write)
         };
-        self.clients.send((caller, theirs)).await.map_err(|_| refusal("its daemon is stopping"))?;
+        self.clients
+            .send((caller, theirs))
+            .await
+            .map_err(|_| refusal("the node's daemon is stopping"))?;
         Ok(FarEnd::Api(ours))
     }
 }
@@ -207,7 +213,9 @@ pub(crate) fn require_purpose(
         return Ok(());
     }
     let (purpose, header) = (purpose.as_str(), Purpose::HEADER);
-    let text = format!("this tunnel serves only `{purpose}`: name another purpose in `{header}`");
+    let text = format!(
+        "this tunnel serves only `{purpose}`: set another purpose in the header `{header}`"
+    );
     Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
@@ -229,7 +237,8 @@ pub(crate) async fn confine(
 fn confine_to_builds(method: &Method, path: &str) -> ApiResult<()> {
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", "build" | "session"] | ["", "shoal", "v1", "build", "contexts", _] => Ok(()),
-        // With another method, this path names an image that ends in `/json`.
+        // Allow only `GET`. With any other method, this path would refer to an image whose name
+        // ends in `/json`.
         ["", "images", _, "json"] if method == Method::GET => Ok(()),
         _ => Err(ApiError::new(StatusCode::FORBIDDEN, "a tunnel to a builder only serves builds")),
     }

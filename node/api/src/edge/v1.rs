@@ -18,7 +18,7 @@ use shoal_wire::v1::{self as wire, Endpoint, PREFIX};
 
 /// A decoded request to `/shoal/v1`.
 pub(crate) struct V1<Query = (), Body = ()> {
-    /// The path's segment in braces; empty if the route has none.
+    /// The value of the route's path parameter. Empty if the route has none.
     pub(crate) name: String,
     pub(crate) query: Query,
     pub(crate) body: Body,
@@ -73,7 +73,7 @@ pub(crate) fn v1_raw<A: JsonSchema, Q: JsonSchema, B: JsonSchema, T>(
     route
 }
 
-/// Decodes the query of a route. `()` accepts only an empty one.
+/// Decodes a route's query string. If `Q` is `()`, only an empty query is accepted.
 pub(crate) fn query<Q: DeserializeOwned>(uri: &Uri) -> ApiResult<Q> {
     serde_urlencoded::from_str(uri.query().unwrap_or_default()).map_err(|err| {
         if is_unit::<Q>() {

@@ -29,7 +29,8 @@ pub(super) async fn refusal(
         Role::Admin => {
             let commands = other_commands(access, &head.method, head.uri.path())?;
             format!(
-                "permission denied: use {commands} instead. For what belongs to one machine, {}",
+                "permission denied: use {commands} instead. To access the objects of a single \
+                 node, {}",
                 missing.reason()
             )
         }

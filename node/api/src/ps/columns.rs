@@ -15,7 +15,7 @@ pub(crate) struct Host {
     pub(crate) group: String,
 }
 
-/// Cells sort by their number first.
+/// One cell of the table. Cells are ordered by `number` first, and then by `text`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Cell {
     number: i64,
@@ -136,7 +136,7 @@ fn terminal(device: i64) -> Cell {
     }
 }
 
-/// `[[DD-]hh:]mm:ss`.
+/// Formats a duration as `[[DD-]hh:]mm:ss`.
 fn span(seconds: u64, with_hours: bool) -> Cell {
     let front = match (seconds / DAY_S, seconds / 3600 % 24) {
         (0, 0) if !with_hours => String::new(),

@@ -53,7 +53,8 @@ pub(crate) fn rows(
     placed.into_iter().map(row).collect()
 }
 
-/// Children after their parents, each with its depth.
+/// Orders the processes so that children follow their parents, and returns each with its depth in
+/// the tree.
 fn as_tree(processes: &[Process]) -> Vec<(&Process, usize)> {
     let known: BTreeSet<i64> = processes.iter().map(|process| process.pid).collect();
     let mut children = BTreeMap::<i64, Vec<&Process>>::new();

@@ -12,7 +12,7 @@ const FORMATS: [(&str, &str); 3] = [
     (BSD, "pid,tname,stat,bsdtime,args"),
 ];
 const FORMAT_DEFAULT: &str = "pid,tname,time,ucmd";
-/// Stands for any option without a dash.
+/// A pseudo-option that represents any BSD-style option, that is, one without a dash.
 const BSD: &str = "bsd";
 
 /// Options that select every process.
@@ -23,7 +23,7 @@ const SWITCHES: &str = "-e -A -a -f -w -H -L -T a x u w f --forest";
 /// The rows and columns that a table shows.
 #[derive(Default)]
 pub(crate) struct Options {
-    /// Threads instead of processes.
+    /// Whether to list threads instead of processes.
     pub(crate) threads: bool,
     pub(super) tree: bool,
     /// The columns with their titles.
@@ -31,7 +31,7 @@ pub(crate) struct Options {
     /// The selection criteria, as columns with required values. A process is shown if it matches
     /// any of them, or if the list is empty.
     pub(super) selection: Vec<(Column, String)>,
-    /// `true`: descending.
+    /// The columns to sort by. The flag is true for descending order.
     pub(super) order: Vec<(Column, bool)>,
 }
 

@@ -25,11 +25,11 @@ use tokio::time::{Instant, sleep_until};
 
 /// The minimum interval between two listings of the tasks.
 const LOOK_SPACING: Duration = Duration::from_millis(100);
-/// Time until a node or the managers are asked again after they gave no answer.
+/// The delay before retrying a node or the managers after they failed to respond.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 /// How often the tasks are listed again while the watch reports no change.
 const QUIET_LOOK_PERIOD: Duration = Duration::from_secs(30);
-/// Maximum number of lists of new tasks queued for a node's call.
+/// The capacity of the queue through which lists of new tasks are sent to a node's log call.
 const FURTHER_WAITING_MAX: usize = 16;
 
 type Watch = BoxStream<'static, Result<WatchEvent, RpcError>>;
@@ -41,7 +41,7 @@ enum Report {
     End(Option<RpcError>),
 }
 
-/// The managers' answer.
+/// The result of one query to the managers for the current tasks.
 struct Look {
     /// The tasks that were found. `None` if no more output can come.
     found: ApiResult<Option<Vec<Task>>>,
@@ -55,7 +55,7 @@ struct Followed {
     over: bool,
     /// Whether this task was already sent to its node's log call.
     is_sent: bool,
-    /// The newest line that was shown.
+    /// The timestamp of the task's newest line that was sent to the client.
     shown: Option<Timestamp>,
     /// A reopened log call repeats the task's lines up to this time.
     repeated: Option<Timestamp>,
@@ -80,7 +80,7 @@ struct Follower {
     over: bool,
 }
 
-/// The lines of the tasks, then those of the tasks that come later.
+/// Returns a stream of the log lines of the given tasks, and of tasks that start later.
 pub(super) fn lines(
     api: &Api,
     subject: Subject,

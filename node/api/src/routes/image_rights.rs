@@ -19,7 +19,7 @@ use shoal_model::rpc::RpcError;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often a deployer's build asks whether its stack has been locked.
+/// How often a deployer's build checks whether its stack has been locked.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most images that the stacks of one deployer may have on a node. A node announces at most
@@ -31,7 +31,8 @@ pub(super) fn is_confined(api: &Api) -> bool {
     !api.caller.is_admin() || tunnel_scope(api).is_some()
 }
 
-/// What the manager at the other end of a tunnel has confined its client to.
+/// Returns the build scope to which the manager at the other end of a tunnel has restricted the
+/// caller, if any.
 fn tunnel_scope(api: &Api) -> Option<&BuildScope> {
     match api.caller.confinement.as_ref()? {
         Confinement::Builds(scope) => scope.as_deref(),
@@ -72,8 +73,9 @@ pub(super) async fn build_stack(
         None => Err(ApiError::new(
             StatusCode::FORBIDDEN,
             format!(
-                "permission denied: `{}` builds only for a stack: use `shoal stack deploy`, `shoal build --stack STACK`, \
-                 or a name that begins with `{REGISTRY}/STACK/`",
+                "permission denied: `{}` may only build images for a stack: use `shoal stack \
+                 deploy`, `shoal build --stack STACK`, or a name that begins with \
+                 `{REGISTRY}/STACK/`",
                 api.caller.name
             ),
         )),
@@ -95,8 +97,9 @@ pub(super) fn require_space(api: &Api, names: usize) -> ApiResult<()> {
         return Ok(());
     }
     Err(ApiError::bad_request(format!(
-        "your stacks would have over {most} images on this node, a deployer's quota: wait until \
-         unused ones are removed, or an admin can remove some there with `shoal image rm`"
+        "your stacks would exceed a deployer's quota of {most} images on this node: wait until \
+         unused images are removed, or ask an admin to remove some with `shoal image rm` on this \
+         node"
     )))
 }
 
@@ -123,7 +126,8 @@ pub(super) fn cancel_if_locked(api: &Api, stack: &str, build: &CancellationToken
     shoal_spawn::spawn(build.clone().run_until_cancelled_owned(watch));
 }
 
-/// The confinement of a build for a stack that [`build_stack`] has returned.
+/// Returns the restrictions on a build for `stack`, which must have been returned by
+/// [`build_stack`].
 pub(super) async fn build_scope(api: &Api, stack: String) -> ApiResult<BuildScope> {
     if let Some(scope) = tunnel_scope(api) {
         return Ok(scope.clone());

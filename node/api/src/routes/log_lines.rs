@@ -1,4 +1,4 @@
-//! Where the log lines of tasks come from, and how they are written.
+//! The sources of task log lines, and their output format.
 
 use crate::stream::frame;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ pub(super) enum Subject {
     Task(TaskId),
 }
 
-/// A line of a task, or the error that has ended its node's answer.
+/// A task's log line, or the error that ended the log stream from the task's node.
 pub(super) struct TaskLine {
     pub(super) node_id: NodeId,
     pub(super) service_id: ServiceId,
@@ -24,7 +24,7 @@ pub(super) struct TaskLine {
 }
 
 impl TaskLine {
-    /// As Docker's API has it.
+    /// Encodes the line in the format of Docker's API.
     pub(super) fn bytes(&self, format: LineFormat) -> Bytes {
         let about = attributes(self.node_id, self.service_id, self.task_id);
         match &self.line {

@@ -32,8 +32,8 @@ mod tests {
         assert!(nameless.is_empty(), "add them to `audit/actions.rs`: {nameless:#?}");
     }
 
-    /// If two types share a name, the schema of the second gets a number, and which one is second
-    /// changes with the order of the routes.
+    /// Schema names must be unique. If two types share a name, the second schema gets a numeric
+    /// suffix, and which type is second depends on the order of the routes.
     #[test]
     fn no_two_schemas_share_a_name() {
         let document = serde_json::to_value(openapi::document(&table())).unwrap();

@@ -1,5 +1,5 @@
-//! A stand-in for the managers: it keeps services and nodes in memory and checks versions as they
-//! do. The managers can't be here themselves: nothing below the daemon sees them.
+//! A fake for the managers, which keeps services and nodes in memory and checks object versions as
+//! they do. The real managers can't be used, because no crate below the daemon depends on them.
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -43,7 +43,7 @@ struct State {
     networks: BTreeMap<NetworkId, Network>,
 }
 
-/// One node that may become a cluster.
+/// A fake node on which a test can initialize a cluster.
 #[derive(Default)]
 pub(crate) struct FakeCluster {
     state: Mutex<State>,
@@ -419,7 +419,7 @@ impl ControlOps for FakeCluster {
     }
 }
 
-/// Hangs up on every question.
+/// A fake node that closes every query's stream without responding.
 struct Silent;
 
 impl OwnNode for Silent {

@@ -114,8 +114,8 @@ async fn what_goes_in_comes_out() {
         let script = format!("printf 'in and out' | {client} run --rm -i busybox cat");
         let piped = server.docker_shell(&script).await;
         assert_eq!(piped, "in and out");
-        // A reader that pauses gets everything, be it more than all buffers hold, or left by a
-        // container that is gone.
+        // A reader that pauses still receives all output, whether the output is larger than all
+        // buffers or its container has already been removed.
         for size in ["8000000", "300000"] {
             let script = format!(
                 "{client} run --rm busybox busybox head -c {size} /dev/zero | (sleep 3; wc -c)"
@@ -204,8 +204,8 @@ async fn an_error_is_heard_by_a_client_that_still_sends() {
             assert!(output.contains(told) && !output.contains("pipe"), "{output}");
         }
     }
-    // A client on a slow link is answered long before it has sent its whole body, and its next
-    // writes still succeed.
+    // Simulate a client on a slow link. It gets a response long before it has sent its whole body,
+    // and its later writes must still succeed.
     let mut slow = tokio::net::UnixStream::connect(server.socket()).await.unwrap();
     let head = "POST /nowhere HTTP/1.1\r\nHost: shoal\r\nContent-Length: 100000000\r\n\r\n";
     slow.write_all(head.as_bytes()).await.unwrap();
@@ -221,7 +221,7 @@ async fn an_error_is_heard_by_a_client_that_still_sends() {
 
 const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// Files and sockets that this process, which is the server, has open.
+/// Returns the number of open file descriptors of this process, in which the server runs.
 fn descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
@@ -236,7 +236,8 @@ async fn followers_that_hang_up_are_let_go() {
     server.docker_ok(client, &[&quiet[..], &[script]].concat()).await;
     let before = descriptors();
     for _ in 0..CLIENTS {
-        // It follows until it is killed.
+        // Run `logs -f` in the background, and kill it once it has printed something, because it
+        // would otherwise never exit.
         let line = format!(
             "out=$(mktemp); {client} logs -f quiet >$out & \
              for i in $(seq 600); do [ -s $out ] && break; sleep 0.05; done; \
@@ -246,7 +247,8 @@ async fn followers_that_hang_up_are_let_go() {
         server.docker_shell(&format!("timeout -s KILL 0.5 {client} attach quiet || true")).await;
     }
     let start = std::time::Instant::now();
-    // The engine may open a descriptor of its own meanwhile. A leak keeps one for each client.
+    // Allow a few extra descriptors, because the engine may open some of its own in the meantime. A
+    // leak would leave one open for each client.
     while descriptors() >= before + CLIENTS {
         let seen = descriptors();
         assert!(start.elapsed() < WAIT_MAX, "{before} at first, {seen} now");

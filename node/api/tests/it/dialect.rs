@@ -75,7 +75,7 @@ async fn dockers_files_are_there_from_create_on() {
         ask(&server, &format!("HEAD /containers/box/archive?path={path}")).await;
     }
     assert_eq!(docker(&server, "start -a box").await, format!("/ {0} {0}", &id[..12]));
-    // The way that cAdvisor takes to the container's writes.
+    // Locate the container's writable layer in the same way as cAdvisor does.
     let info = ask(&server, "GET /info").await;
     let root = info["DockerRootDir"].as_str().unwrap();
     let layer =
@@ -125,8 +125,8 @@ async fn a_running_container_is_observed() {
         probes.any(|probe| probe["Output"] == "Health check exceeded timeout (300ms): slow\n")
     })
     .await;
-    // The terminal has its size from the start. The client has not asked for raw output, so it gets
-    // frames.
+    // The exec's terminal must have the requested size from the start. The output is multiplexed,
+    // because the client has not asked for raw output.
     let exec = json!({"Cmd": ["stty", "size"], "Tty": true, "AttachStdout": true});
     let id = send(&server, "POST /containers/box/exec", exec).await["Id"].take();
     let start = format!("POST /exec/{}/start", id.as_str().unwrap());

@@ -170,7 +170,8 @@ async fn networks(server: &Server, client: &str) {
     assert_eq!(spec.task.networks[0].network_id, network.id);
     assert_eq!(spec.task.networks[0].aliases, ["db"]);
     assert_eq!(spec.endpoint.sticky_s, Some(30));
-    // Networks survive a change of something else, as do ports with what Docker has no field for.
+    // Check that an unrelated update preserves a service's networks, and the port settings for
+    // which Docker has no field.
     let words = service(&[
         "--name",
         "web",

@@ -1,4 +1,4 @@
-//! A server on a socket of its own, with an engine of its own.
+//! A test server with its own socket and its own engine.
 
 use crate::cluster::FakeCluster;
 use crate::shared::{Leftovers, busybox_tar, options};
@@ -77,7 +77,7 @@ impl Server {
             .unwrap()
     }
 
-    /// Runs a shell line with clients in it; its standard output.
+    /// Runs a shell script that invokes Docker clients, and returns its standard output.
     pub(crate) async fn docker_shell(&self, script: &str) -> String {
         let output = self.docker("/bin/sh", &["-c", script]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -85,7 +85,7 @@ impl Server {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs a client that must succeed; its standard output.
+    /// Runs a client that must succeed, and returns its standard output.
     pub(crate) async fn docker_ok(&self, client: &str, args: &[&str]) -> String {
         let output = self.docker(client, args).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -93,7 +93,7 @@ impl Server {
         String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
     }
 
-    /// Runs a client that must fail; its standard error.
+    /// Runs a client that must fail, and returns its standard error.
     pub(crate) async fn docker_refused(&self, client: &str, args: &[&str]) -> String {
         let output = self.docker(client, args).await;
         assert!(!output.status.success(), "{client} {args:?} succeeded");

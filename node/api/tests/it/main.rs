@@ -1,6 +1,6 @@
-//! The API over a real socket: real clients, a real engine, and a cluster that stands in for the
-//! managers. Needs root; the binary of these tests is its own shim, so the harness is our own: a
-//! shim is single-threaded from its start.
+//! Tests of the API over a real socket, with real clients, a real engine and fake managers. They
+//! need root. The test binary also acts as the shim, so it uses a custom harness, because a shim
+//! must be single-threaded from its start.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Bad input gets a clear answer, and the server lives.
+//! Tests that invalid input gets a clear error response, and that the server keeps running.
 
 use crate::cluster::FakeCluster;
 use crate::harness::Server;

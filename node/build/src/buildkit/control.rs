@@ -109,7 +109,7 @@ async fn carry_out(service: &Service, job: &Arc<Job>, request: SolveRequest) -> 
     if request.source_policy.is_some_and(|policy| !policy.rules.is_empty()) || request.proxy_network
     {
         return Err(Status::unsupported(
-            "policies with rules for the daemon or a network proxy are not supported",
+            "source policy rules for the daemon, and network proxies, are not supported",
         ));
     }
     let attributes = &job.request.attributes;
@@ -147,7 +147,7 @@ async fn list_history(service: &Service, mut call: Call) -> Result<()> {
     let BuildHistoryRequest { r#ref: wanted, active_only, early_exit, .. } =
         call.input.one().await?;
     let mut changes = service.jobs.entries.subscribe();
-    // Whether each job had ended when it was last looked at.
+    // For each job, whether it had ended in the previous iteration of the loop.
     let mut known: Option<BTreeMap<String, bool>> = None;
     loop {
         let mut states = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Where the result of a build goes: among the node's images, to a registry, or to the client.
+//! Exports the result of a build to the node's image store, to a registry, or to the client.
 
 use super::job::Attributes;
 use super::job::{BuildRequest, Job, Typed};
@@ -16,7 +16,7 @@ use shoal_image::{Codec, Digest, Form, Image, ProgressSink, Push, Reference};
 use shoal_tree::tar_stream;
 use std::sync::Arc;
 
-/// One `--output`.
+/// The settings of one `--output` option.
 pub(crate) struct Export {
     kind: Kind,
     names: Vec<Reference>,
@@ -31,7 +31,8 @@ pub(crate) struct Export {
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Image,
-    /// As `save` writes it: an OCI layout and Docker's format in one.
+    /// An image archive as `save` writes it, which is both an OCI layout and an archive in Docker's
+    /// format.
     ImageArchive,
     /// An OCI layout in a directory.
     Layout,
@@ -80,7 +81,8 @@ impl Export {
                 _ if key.starts_with("annotation") => {
                     export.form.annotate(key, value).map_err(Status::unsupported)?;
                 }
-                // These options are handled by the client, or ask for what is done in any case.
+                // These options need no action here: either the client handles them, or they
+                // request what the builder does anyway.
                 (
                     "prefer-image-digest"
                     | "buildinfo-attrs"
@@ -121,8 +123,8 @@ impl Export {
         matches!(self.kind, Kind::Tar | Kind::Local)
     }
 
-    /// The form of the image that the outputs ask for. A build makes one image for all of its
-    /// outputs, so they must agree.
+    /// Returns the image format that the outputs request. A build creates one image for all of its
+    /// outputs, so they must request the same format.
     pub(crate) fn form(exports: &[Self]) -> Result<Form> {
         let mut images = exports.iter().filter(|one| !one.takes_files());
         let form = images.next().map(|first| first.form.clone()).unwrap_or_default();
@@ -134,14 +136,15 @@ impl Export {
         Ok(form)
     }
 
-    /// The names of the image on this node; `None`: no export keeps it here.
+    /// Returns the names of the image on this node, or `None` if no export stores the image on this
+    /// node.
     pub(crate) fn local_names(exports: &[Self]) -> Option<Vec<Reference>> {
         let kept = exports.iter().filter(|export| export.kind == Kind::Image);
         kept.map(|export| export.names.clone()).reduce(|all, more| [all, more].concat())
     }
 }
 
-/// Carries out all exports, and returns what clients write into their metadata file.
+/// Runs all exports, and returns the values that clients write into their metadata file.
 pub async fn export(
     engine: &EngineHandle,
     job: &Arc<Job>,
@@ -180,7 +183,8 @@ impl Exporting<'_> {
     async fn run(&self, export: &Export) -> Result<Attributes> {
         let image = self.image;
         let names = &export.names;
-        let session = self.session.ok_or_else(|| Status::invalid("this output needs a session"));
+        let session =
+            self.session.ok_or_else(|| Status::invalid("this output requires a client session"));
         let store = self.engine.image_store();
         let (top, tar) = match export.kind {
             Kind::Image => return self.keep(export).await,

@@ -16,7 +16,7 @@ const REFUSED: [&str; 3] = ["contextsubdir", "contextkey", "hostname"];
 /// starts with `type=`.
 const UNASKED_PROVENANCE: &str = "mode=min,inline-only=true";
 
-/// The contexts that come as definitions, by their names.
+/// The named build contexts that the client sends as LLB definitions, keyed by name.
 pub(crate) type Inputs = BTreeMap<String, NamedContext>;
 
 pub(crate) fn check_name(frontend: &str, attributes: &Attributes) -> Result<()> {
@@ -150,7 +150,7 @@ fn cache_sources(names: Option<&str>, request: &BuildRequest) -> Result<Vec<Stri
     Ok(cache_from)
 }
 
-/// The network and the limits of each RUN. The engine checks the values.
+/// Parses the network mode and the resource limits for RUN steps. The engine validates the values.
 fn host(attributes: &Attributes) -> Result<HostConfig> {
     let text = |key: &str| attributes.get(key).map_or("", String::as_str);
     let number = |key: &str| match text(key) {

@@ -92,7 +92,8 @@ async fn answer_for_job(service: &Service, job: &Arc<Job>, method: &str, call: C
                 .map_err(|_| Status::invalid("the build has a result already"))?;
             output.send(ReturnResponse {}).await
         }
-        // A result is complete as soon as it has a reference.
+        // There is nothing to evaluate, because a result is already complete when it gets its
+        // reference. So only check that the result exists.
         "Evaluate" => {
             result(service, &input.one::<EvaluateRequest>().await?.r#ref)?;
             output.send(EvaluateResponse {}).await
@@ -171,7 +172,7 @@ async fn fetch(service: &Service, job: &Job, definition: Definition) -> Result<S
     job.keep(Solved::Files(job.unless_cancelled(files).await?))
 }
 
-/// Turns the definitions that a frontend gets as inputs into contexts.
+/// Converts the LLB definitions that a frontend receives as inputs into named build contexts.
 pub(crate) fn inputs(
     service: &Service,
     definitions: HashMap<String, pb::Definition>,

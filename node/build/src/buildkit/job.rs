@@ -39,7 +39,7 @@ pub struct BuildRequest {
     pub entitlements: Vec<String>,
     /// The credentials that came with the request, by registry. Only a push needs them here.
     pub credentials: BTreeMap<String, RegistryAuth>,
-    /// The session has a policy that is asked about each input.
+    /// Whether the client's session has a policy that must be checked for each build input.
     pub has_policy: bool,
     /// Whether the build is hidden from the history.
     pub is_internal: bool,
@@ -65,7 +65,8 @@ pub struct Job {
 
 #[derive(Default)]
 struct State {
-    /// Each is a `StatusResponse`, encoded so that its size is known and small.
+    /// The buffered progress updates. Each is a `StatusResponse`, stored encoded so that its size
+    /// is known and small.
     updates: VecDeque<Bytes>,
     update_bytes: usize,
     dropped_updates: usize,
@@ -74,7 +75,7 @@ struct State {
     end: Option<(Timestamp, Result<Attributes>)>,
 }
 
-/// Counts for the history.
+/// The step counts of a job, for the build history.
 #[derive(Default)]
 pub(crate) struct Steps {
     pub(crate) started: i32,
@@ -83,7 +84,7 @@ pub(crate) struct Steps {
 }
 
 impl Job {
-    /// The job ends early when `cancel` is cancelled.
+    /// Creates a job. It ends early when `cancel` is cancelled.
     pub fn new(id: String, request: BuildRequest, cancel: CancellationToken) -> Arc<Self> {
         let returned = SetOnce::new();
         let state = watch::Sender::default();
@@ -139,8 +140,11 @@ impl Job {
             kept = state.end.is_none() && state.results.len() < RESULTS_MAX;
             state.results.extend(kept.then(|| (id.clone(), Arc::new(result))));
         });
-        let refusal =
-            || Status::invalid(format!("the build has ended, or has {RESULTS_MAX} results"));
+        let refusal = || {
+            Status::invalid(format!(
+                "the build has ended, or has reached its limit of {RESULTS_MAX} results"
+            ))
+        };
         kept.then_some(id).ok_or_else(refusal)
     }
 

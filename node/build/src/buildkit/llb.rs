@@ -15,7 +15,7 @@ const OWN_SCHEME: &str = "shoal://";
 pub(crate) enum Definition {
     /// The id of a result.
     Result(String),
-    /// A repository, as the builder writes it.
+    /// A git repository, as an address in the builder's `URL#REF[:DIR]` syntax.
     Remote(String),
     /// A URL, and the name of its file.
     Download(String, String),
@@ -89,7 +89,8 @@ impl Definition {
     }
 }
 
-/// The definition that clients send back to build on a result.
+/// Returns the LLB definition that refers to the result `id`. Clients send it back to use that
+/// result in another build.
 pub(crate) fn of_result(id: &str) -> pb::Definition {
     let source = source(format!("{OWN_SCHEME}{id}")).encode_to_vec();
     let digest = sha256(&source).to_string();

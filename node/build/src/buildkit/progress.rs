@@ -26,14 +26,14 @@ const OUTPUT_BYTES_MAX: usize = 2 << 20;
 /// header.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
 
-/// The detail of an error that lets a client show the lines at fault.
+/// An error detail that lets a client show the Dockerfile lines that caused the error.
 #[derive(Serialize)]
 struct ErrorSource {
     info: SourceInfo,
     ranges: [Range; 1],
 }
 
-/// A line of the client's display.
+/// A BuildKit vertex: one line in the client's progress display.
 pub(crate) struct Vertex {
     job: Arc<Job>,
     digest: String,
@@ -44,7 +44,8 @@ pub(crate) struct Vertex {
 }
 
 impl Vertex {
-    /// Vertices of one job with the same name share a line.
+    /// Starts a vertex, and announces it to clients. Vertices of one job that have the same name
+    /// share a line in the display.
     pub(crate) fn start(job: &Arc<Job>, name: String) -> Self {
         let (job, digest) = (Arc::clone(job), sha256(format!("{} {name}", job.id)).to_string());
         let vertex = Self { job, digest, name, started: now(), cached: false, output_bytes: 0 };
@@ -128,7 +129,7 @@ impl Vertex {
     }
 }
 
-/// Follows the steps of one Dockerfile.
+/// Converts the step events of one Dockerfile into BuildKit's progress updates.
 pub struct Display {
     job: Arc<Job>,
     file_name: String,
@@ -260,7 +261,7 @@ impl Display {
         SourceInfo::dockerfile(&self.file_name, &self.text)
     }
 
-    /// The end of the instruction that starts at `line`.
+    /// Returns the last line of the instruction that starts at `line`.
     fn last_line(&self, line: usize) -> usize {
         let rest = self.text.lines().skip(line.saturating_sub(1));
         let more = rest.take_while(|text| text.trim_end().ends_with('\\')).count();
@@ -268,7 +269,7 @@ impl Display {
     }
 }
 
-/// `stage 2/5` for each step that changes files.
+/// Returns the Dockerfile line and a label such as `stage 2/5` for each step that changes files.
 fn labels(instructions: &[Instruction]) -> BTreeMap<usize, (usize, String)> {
     use Keyword::{Add, Copy, From, Run, Workdir};
     let shown = (1..).zip(instructions);

@@ -1,4 +1,5 @@
-//! Progress as `--progress rawjson` prints it. An absent field is left out, as Go does.
+//! Progress in the format that `--progress rawjson` prints. Absent fields are omitted, as in Go's
+//! JSON encoding.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -46,7 +46,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Sends a file to the exporter with this number, and returns its bytes.
+    /// Sends a file to the client's exporter with this index, and returns the number of bytes sent.
     pub(crate) async fn send_file(
         &self,
         exporter: usize,
@@ -59,7 +59,7 @@ impl Session {
         let sending = async move {
             while let Some(chunk) = chunks.recv().await.transpose()? {
                 bytes += chunk.len() as u64;
-                // No receiver takes more than 4 MiB at once.
+                // The chunk is split, because receivers accept at most 4 MiB in one message.
                 for piece in chunk.chunks(1 << 20) {
                     output.send(BytesMessage { data: piece.to_vec() }).await?;
                 }
@@ -68,12 +68,14 @@ impl Session {
         };
         tokio::select! {
             biased;
-            ended = &mut end => ended.and(Err(Status::invalid("the client did not take the output"))),
+            ended = &mut end => ended.and(Err(Status::invalid("the client did not accept the build \
+                 output"))),
             sent = sending => { let bytes = sent?; end.await.map(|()| bytes) }
         }
     }
 
-    /// Sends a directory to the exporter with this number, and returns the bytes of its files.
+    /// Sends a directory to the client's exporter with this index, and returns the total size of
+    /// its files in bytes.
     pub(crate) async fn send_directory(&self, exporter: usize, trees: Trees) -> Result<u64> {
         let packets = self.packets(self.exporter(exporter).await?, Handle::current());
         let sent = shoal_spawn::spawn_blocking(move || filesync::send(packets, &trees)).await;
@@ -124,8 +126,8 @@ impl Client for Session {
     }
 
     fn directory(&self, name: &str, paths: &[String], excluded: &[String]) -> Archive {
-        // Docker 20.10 would drop all patterns if they were percent-encoded. Every client takes
-        // them as they are.
+        // The patterns are not percent-encoded, because Docker 20.10 would then drop all of them.
+        // Every client accepts them unencoded.
         let mut headers = vec![("dir-name", name.to_owned())];
         headers.extend(paths.iter().map(|path| ("followpaths", path.clone())));
         headers.extend(excluded.iter().map(|pattern| ("exclude-patterns", pattern.clone())));
@@ -176,7 +178,8 @@ impl Client for Session {
         shoal_spawn::spawn(async move {
             let reading = layout::read(&session.channel, id, &digest, &sender);
             if let Err(status) = session.job.unless_cancelled(reading).await {
-                // If the reader has gone, nobody needs the error either.
+                // A failed send is ignored, because a reader that has been dropped does not need
+                // the error.
                 drop(sender.send(Err(status.into())).await);
             }
         });
@@ -221,7 +224,7 @@ impl Client for Session {
             let request = GetSecretRequest { id: id.to_owned(), ..GetSecretRequest::default() };
             match self.channel.ask::<GetSecretResponse>(GET_SECRET, request).await {
                 Ok(answer) if answer.data.len() > SECRET_BYTES_MAX => {
-                    Err(io::Error::other("it is larger than 500 KiB"))
+                    Err(io::Error::other("the secret is larger than 500 KiB"))
                 }
                 Ok(answer) => Ok(Some(answer.data)),
                 Err(Status { code: code::NOT_FOUND | code::UNIMPLEMENTED, .. }) => Ok(None),
@@ -251,7 +254,7 @@ impl Client for Session {
     }
 }
 
-/// An input as BuildKit describes it.
+/// Converts a build input to BuildKit's source operation.
 fn source_operation(input: Input<'_>) -> pb::SourceOp {
     let (identifier, full_url) = match input {
         Input::Image(name) => (format!("docker-image://{name}"), None),

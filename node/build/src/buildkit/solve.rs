@@ -19,7 +19,7 @@ use shoal_tree::budget::Budget;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The job's session; `None` if its client has named none.
+/// Returns the job's session, or `None` if the client's request names no session.
 pub async fn session(service: &Service, job: &Arc<Job>) -> Result<Option<Session>> {
     if job.request.session.is_empty() {
         return Ok(None);
@@ -28,7 +28,7 @@ pub async fn session(service: &Service, job: &Arc<Job>) -> Result<Option<Session
     Ok(Some(Session { channel: Channel::clone(&channel), job: Arc::clone(job) }))
 }
 
-/// Adds what the job's session and exports decide.
+/// Fills in the build options that depend on the job's session and exports.
 pub fn complete(options: &mut BuildOptions, job: &Job, session: Option<Session>) -> Result<()> {
     let exports = Export::all(&job.request)?;
     let names = Export::local_names(&exports);
@@ -42,7 +42,7 @@ pub fn complete(options: &mut BuildOptions, job: &Job, session: Option<Session>)
     Ok(())
 }
 
-/// Receives and reads the Dockerfile of a job that came by gRPC.
+/// Receives and parses the Dockerfile of a job that was submitted over gRPC.
 pub(crate) async fn receive(
     service: &Service,
     job: &Arc<Job>,
@@ -56,7 +56,7 @@ pub(crate) async fn receive(
     .await
 }
 
-/// Waits for a Dockerfile, and reads it.
+/// Waits until the Dockerfile has been received, and parses it.
 pub async fn prepare(
     job: &Arc<Job>,
     receiving: BoxFuture<'_, Result<(Context, BuildOptions), BuildError>>,
@@ -90,7 +90,7 @@ struct Location {
     ranges: [Range; 1],
 }
 
-/// `--check`: the metadata of its result.
+/// Runs `--check`, and returns the metadata of its result.
 pub(crate) async fn check(
     service: &Service,
     job: &Job,

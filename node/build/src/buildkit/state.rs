@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 const HISTORY_BUILDS_MAX: usize = 64;
 const HISTORY_BYTES_MAX: usize = 4 << 20;
 
-/// What the BuildKit API works with.
+/// The shared state of the BuildKit API.
 pub struct Service {
     pub(crate) engine: EngineHandle,
     pub(crate) builder: Arc<Builder>,
@@ -22,7 +22,7 @@ pub struct Service {
     pub(crate) revision: String,
     pub sessions: Table<Channel>,
     pub jobs: Table<Job>,
-    /// Contexts that Docker 20.10 sends in a request of their own.
+    /// The build contexts that Docker 20.10 uploads in a separate request.
     pub uploads: Table<Mutex<Option<Archive>>>,
 }
 
@@ -55,7 +55,7 @@ impl Service {
         Ok(())
     }
 
-    /// Ends a job, and forgets the oldest of the finished ones.
+    /// Ends a job, and removes the oldest finished jobs if the history exceeds its limits.
     pub fn finish(&self, job: &Job, outcome: Result<Attributes, Status>) {
         job.end(outcome);
         self.jobs.entries.send_modify(|jobs| {

@@ -12,9 +12,9 @@ const ID_BYTES_MAX: usize = 256;
 /// How long a request waits for an entry that another request has yet to insert.
 pub const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 
-/// Entries by the ids that clients chose.
+/// A table of entries, keyed by ids that clients have chosen.
 pub struct Table<T> {
-    /// What an entry is called in errors.
+    /// The noun for an entry in error messages.
     noun: &'static str,
     pub(crate) entries: watch::Sender<BTreeMap<String, Arc<T>>>,
 }

@@ -1,4 +1,4 @@
-//! The defaults of containers.
+//! The daemon settings that provide defaults for containers.
 
 use super::setting::{
     Outcome, Setting, ValueError, either, list, many, map, one, pair, parse, push, set, switch,
@@ -45,7 +45,7 @@ pub(super) const TABLE: &[Setting] = &[
         push(&mut o.engine.containers.storage_opts, v)
     }),
     map("feature", "features")
-        .does("cdi=false, or buildkit=false; other features make no difference", feature),
+        .does("cdi=false, or buildkit=false; other features have no effect", feature),
 ];
 
 fn ulimits(value: &Value) -> Result<Vec<String>, ValueError> {

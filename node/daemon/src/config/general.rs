@@ -123,7 +123,7 @@ pub(super) const TABLE: &[Setting] = &[
     ),
     one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),
     one("bulk-port")
-        .does("UDP port for logs and images [default: the next after the control port]", |o, v| {
+        .does("UDP port for logs and images [default: the control port plus 1]", |o, v| {
             some(&mut o.bulk_port, v)
         }),
     one("advertise-addr").does("Address or interface that other nodes use", advertise),
@@ -154,7 +154,7 @@ fn disk_marks(options: &mut DaemonOptions, text: &str) -> Outcome {
         text.split_once(',').and_then(|(low, high)| low.parse().ok().zip(high.parse().ok()));
     let marks = marks.filter(|(low, high)| low <= high && *high <= 100);
     (options.spread.disk_low_percent, options.spread.disk_high_percent) =
-        marks.ok_or(ValueError::Expected("two rising percentages, as in 75,85"))?;
+        marks.ok_or(ValueError::Expected("two percentages in ascending order, as in 75,85"))?;
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Flags and `daemon.json`, with Docker's names and meanings. One table describes both.
 //!
-//! Loading changes nothing on the machine, so it also serves `--validate` and a reload.
+//! Loading the configuration has no side effects on the machine, so the same code is used for
+//! `--validate` and for a reload.
 
 mod containers;
 mod file;
@@ -19,7 +20,7 @@ use shoal_http::mask_credentials;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Every setting.
+/// Returns all of the daemon's settings.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     [general::TABLE, network::TABLE, containers::TABLE, foreign::TABLE].into_iter().flatten()
 }

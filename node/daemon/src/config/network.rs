@@ -54,7 +54,7 @@ pub(super) const TABLE: &[Setting] = &[
     one("ip").does("Default address of published ports", |o, v| set(&mut o.engine.network.ip, v)),
     switch("ip-forward")
         .does("Turn the host's forwarding on", |o, v| set(&mut o.engine.network.ip_forward, v)),
-    switch("ip-masq").does("Masquerade what leaves the default bridge", |o, v| {
+    switch("ip-masq").does("Masquerade traffic that leaves the default bridge", |o, v| {
         set(&mut o.engine.network.ip_masq, v)
     }),
     switch("iptables")

@@ -30,7 +30,7 @@ pub struct Setting {
 /// How many values a setting takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// `--flag` or `--flag=false`.
+    /// A boolean setting, written `--flag` or `--flag=false`.
     Switch,
     /// The setting takes one value. If several are given, the last one counts.
     One,
@@ -68,7 +68,7 @@ pub(super) enum ValueError {
     LabelConflict { text: String, old: String },
     #[error("could not parse GenericResource: expected KIND=COUNT or KIND=NAME")]
     GenericResource,
-    #[error("`{kind}` can have one count, or names")]
+    #[error("resource `{kind}` must have either a single count or a list of names")]
     MixedResource { kind: String },
     #[error("at most {max} are allowed")]
     TooManyResources { max: usize },
@@ -107,7 +107,7 @@ pub(super) const fn map(flag: &'static str, key: &'static str) -> Setting {
 }
 
 impl Setting {
-    /// Whether `--help` lists it.
+    /// Returns whether the setting has any effect, and so is listed by `--help`.
     pub fn has_effect(&self) -> bool {
         matches!(self.effect, Effect::Apply(_))
     }
@@ -203,7 +203,7 @@ pub(super) fn list(value: &Value) -> Result<Vec<String>, ValueError> {
     Ok(items.ok_or(ValueError::Expected("a list of strings"))?.iter().map(word).collect())
 }
 
-/// Nested objects become `OUTER=INNER=VALUE`.
+/// Converts a JSON object to `KEY=VALUE` strings. Nested objects become `OUTER=INNER=VALUE`.
 fn entries(value: &Value) -> Result<Vec<String>, ValueError> {
     let mut all = Vec::new();
     for (key, value) in value.as_object().ok_or(ValueError::Expected("an object"))? {

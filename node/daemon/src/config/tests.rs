@@ -36,7 +36,7 @@ fn a_bad_file_is_refused_with_line_key_and_reason() {
         ("", r#"{"registry_mirror": []}"#, "did you mean `registry-mirrors`?"),
         ("", r#"{"registry-mirrors": ["host"]}"#, "invalid mirror"),
         ("", r#"{"insecure-registries": ["host:99999"]}"#, "expected HOST[:PORT]"),
-        ("", r#"{"authorization-plugins": ["opa"]}"#, "not supported: there are no plugins"),
+        ("", r#"{"authorization-plugins": ["opa"]}"#, "not supported: Shoal has no authorization"),
         ("", r#"{"labels": ["a=1", "a=2"]}"#, "conflict labels"),
         ("", "{\n\"log-opts\": {\"size\": \"1\"}}", "line 2: `log-opts`: "),
         (

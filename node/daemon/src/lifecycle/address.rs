@@ -6,7 +6,7 @@ use nix::net::if_::InterfaceFlags;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
-/// Port of the control channel when none is given.
+/// The default port of the control channel.
 pub(super) const CONTROL_PORT: u16 = 2377;
 
 /// Why an address can't be used.
@@ -14,13 +14,11 @@ pub(super) const CONTROL_PORT: u16 = 2377;
 pub(crate) enum AddressError {
     #[error("`{text}` is neither an IP address nor a network interface")]
     Unknown { text: String },
-    #[error(
-        "`{text}` can't be the data path's address: name one address or interface, without a port"
-    )]
+    #[error("invalid data path address `{text}`: specify one address or interface, without a port")]
     DataPath { text: String },
     #[error("network interface `{name}` has no address that other machines can reach")]
     NoAddress { name: String },
-    #[error("`{ip}` is valid on one link only: advertise a global or unique local address")]
+    #[error("`{ip}` is a link-local address: advertise a global or unique local address")]
     LinkLocal { ip: Ipv6Addr },
     #[error(
         "could not choose an IP address to advertise: this machine has no default route and {found}: set \
@@ -75,7 +73,8 @@ fn are_ipv6(managers: &[SocketAddr]) -> bool {
     !managers.is_empty() && managers.iter().all(SocketAddr::is_ipv6)
 }
 
-/// The address for traffic between containers, if the user has named one.
+/// Parses the address for traffic between containers. Returns `None` if the user has not specified
+/// one.
 pub(super) fn data_path(text: &str) -> Result<Option<IpAddr>, AddressError> {
     match (!text.is_empty()).then(|| parse(text, 0)).transpose()? {
         Some(addr)
@@ -96,8 +95,8 @@ fn literal(text: &str, default_port: u16) -> Option<SocketAddr> {
     Some(address)
 }
 
-/// `IP[:PORT]` or `INTERFACE[:PORT]`. An interface stands for its IPv4 address, or for an IPv6
-/// address if it has none.
+/// Parses `IP[:PORT]` or `INTERFACE[:PORT]`. An interface name resolves to the interface's IPv4
+/// address, or to an IPv6 address if it has no IPv4 address.
 pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, AddressError> {
     if let Some(address) = literal(text, default_port) {
         return Ok(address);
@@ -132,7 +131,7 @@ fn ip_of(interface: &InterfaceAddress) -> Option<IpAddr> {
     address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip())).or(ipv6.map(IpAddr::V6))
 }
 
-/// `HOST[:PORT]`, looked up.
+/// Resolves `HOST[:PORT]` to socket addresses.
 pub(crate) async fn look_up(
     text: &str,
     default_port: u16,
@@ -182,7 +181,8 @@ pub(super) fn may_replace(old: IpAddr, new: IpAddr) -> bool {
     is_private(new) || !is_private(old)
 }
 
-/// Connecting a UDP socket only chooses the route. Nothing is sent.
+/// Returns this machine's source address on the route to `peer`. It connects a UDP socket, which
+/// only selects the route and sends no packet.
 fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if peer.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }).ok()?;
     let ip = socket.connect(peer).and_then(|()| socket.local_addr()).ok()?.ip();

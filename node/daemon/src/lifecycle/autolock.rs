@@ -30,7 +30,7 @@ pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
         }
         let failure = settle(node, manager).await.err();
         if let Some(err) = failure.as_ref().filter(|_| !failing) {
-            tracing::warn!(%err, "failed to follow the cluster's unlock key; retrying");
+            tracing::warn!(%err, "failed to apply the cluster's current unlock key; retrying");
         }
         failing = failure.is_some();
         if is_outdated() {

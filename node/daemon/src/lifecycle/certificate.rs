@@ -121,7 +121,7 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
     }
 }
 
-/// Has this node's own manager issue a certificate from its local store.
+/// Requests a certificate from this node's own manager, which issues it from its local store.
 async fn renew_own(
     manager: &ManagerHandle,
     old: &Identity,
@@ -143,7 +143,10 @@ enum RenewError {
     NoManager,
     #[error(transparent)]
     Join(#[from] JoinError),
-    #[error("no manager can be reached ({unreachable}), and this manager can't renew its own")]
+    #[error(
+        "no manager can be reached ({unreachable}), and this manager can't renew its own \
+         certificate"
+    )]
     Own {
         unreachable: Box<RenewError>,
         #[source]
@@ -151,7 +154,7 @@ enum RenewError {
     },
     #[error("failed to use the certificate that this manager issued to itself")]
     Identity(#[from] IdentityError),
-    #[error("failed to store the new roots")]
+    #[error("failed to store the new root certificates")]
     Store(#[from] shoal_transport::files::FilesError),
 }
 

@@ -38,8 +38,8 @@ const UNDECIDED_PAUSE: Duration = Duration::from_millis(250);
 const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
 /// How often a running node checks whether its machine still has the node's address.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(4);
-/// If the session with the leader lasts this long after the machine has lost its address, it must
-/// be running from the new address.
+/// If the node's session with the leader lasts this long after the machine has lost its old
+/// address, the session must be using the new address.
 const SESSION_PROOF: Duration = Duration::from_secs(30);
 /// How long a node keeps watching its former address. The hosting provider gives that address to
 /// another customer sooner or later.
@@ -54,20 +54,20 @@ pub(super) enum MachineOutcome {
     /// This machine is the leader at the given new address, and there is no sign that the node runs
     /// on another machine.
     Unopposed(IpAddr),
-    /// The node must use this address, because the operator has specified it or the machine has
-    /// regained it.
+    /// The node must use the given address, because the operator has specified it or the machine
+    /// has regained it.
     Placed(IpAddr),
     /// This machine has had its new address for long enough to forget the former one.
     Settled,
     Refused,
-    /// This machine was kept out, and has now been chosen as the node. The leader sees it at the
-    /// given address.
+    /// This machine was kept out of the cluster as a clone, and has since been chosen to act as the
+    /// node. The leader sees it at the given address.
     Chosen(IpAddr),
 }
 
-/// Runs the clone check at startup. Returns the machine's clone mark if it must stay out of the
-/// cluster. If there is no response, the machine may start, because the managers may need it for
-/// their quorum.
+/// Runs the clone check at startup. If the machine must stay out of the cluster, returns the boot
+/// id that marks it as a clone. If no other machine responds, this machine may start, because the
+/// managers may need it for their quorum.
 pub(super) async fn check_start(
     node: &Context,
     ports: &dyn Ports,
@@ -146,12 +146,12 @@ async fn outcome_on_address(node: &Context, member: &Member) -> MachineOutcome {
 /// Waits for the result of the clone check. This applies to a machine that started at a new address
 /// without a response from the cluster, or whose address changes while it runs.
 async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> MachineOutcome {
-    // If the record's listen address is one that the machine has lost, the ports were opened on
-    // another address.
+    // If the machine has lost the specific listen address in the record, its ports were opened on a
+    // different address, so the node is misplaced.
     let listen = record.listen.ip();
     let is_misplaced = !listen.is_unspecified() && node.has_moved(record);
-    // The first round does not wait for an answer, because `check_start` has already asked for long
-    // enough.
+    // The first iteration does not wait for a response, because `check_start` has already waited
+    // long enough for one.
     let mut patience = Duration::ZERO;
     loop {
         if node.has_moved(record) {
@@ -187,9 +187,9 @@ async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> M
     }
 }
 
-/// Waits until this machine may adopt its new address unopposed. The wait lasts at least
-/// `patience`, or `SILENCE_MAX` behind a NAT. Returns `None` if the machine regains its old
-/// address, or has no address at all.
+/// Waits until this machine may adopt its new address because no other machine has responded. The
+/// wait lasts at least `patience`, or `SILENCE_MAX` behind a NAT. Returns `None` if the machine
+/// regains its old address, or has no address at all.
 async fn await_silence(
     node: &Context,
     record: &NodeRecord,
@@ -304,7 +304,7 @@ pub(super) async fn keep_out(
     mut record: NodeRecord,
     mark: BootId,
 ) -> Result<(), LifecycleError> {
-    tracing::error!(%mark, "another machine is this node; staying out of the cluster");
+    tracing::error!(%mark, "another machine has this node's identity; staying out of the cluster");
     if let Some(former) = record.former.take().filter(|former| former.is_presumed_off) {
         record.advertise = former.addr;
         record.local_addr = Some(former.addr.ip());
@@ -312,7 +312,8 @@ pub(super) async fn keep_out(
     if record.mark.replace(mark).is_none()
         && let Err(err) = record.save(&node.options.data_root)
     {
-        tracing::error!(err = %chain(&err), "failed to record that this machine is kept out");
+        tracing::error!(err = %chain(&err), "failed to record that this machine is excluded from \
+             the cluster");
     }
     member::stop(node).await;
     node.machine.remove_overlay().await;
@@ -324,9 +325,9 @@ pub(super) async fn keep_out(
     Ok(())
 }
 
-/// Makes this machine the node, and clears its clone mark. The state becomes [`State::Pending`].
-/// Other nodes then reach the machine at `addr`, unless it already has the node's advertised
-/// address.
+/// Lets this machine take over the node's identity, and clears the mark that identifies it as a
+/// clone. The state becomes [`State::Pending`]. Other nodes then reach the machine at `addr`,
+/// unless it already has the node's advertised address.
 pub(super) async fn let_in(
     node: &Context,
     mut record: NodeRecord,
@@ -338,7 +339,8 @@ pub(super) async fn let_in(
     record.mark = None;
     record.moved_at = None;
     record.save(&node.options.data_root)?;
-    tracing::warn!(advertise = %record.advertise, "this machine is the node now");
+    tracing::warn!(advertise = %record.advertise, "this machine has taken over the node's \
+         identity");
     member::stop(node).await;
     Ok(())
 }

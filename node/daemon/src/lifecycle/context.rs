@@ -37,7 +37,8 @@ impl Context {
         self.local_address(SocketAddr::new(ip, CONTROL_PORT)) == Some(ip)
     }
 
-    /// The address at which `peer` can reach this machine. The daemon's setting may be outdated.
+    /// Returns the address at which `peer` can reach this machine. The configured advertise address
+    /// may be outdated, so it is used only if the machine still has it.
     pub(super) fn address_for(&self, peer: IpAddr) -> Option<IpAddr> {
         let configured = self.options.advertise.filter(|ip| self.has_address(*ip));
         configured.or_else(|| self.local_address(SocketAddr::new(peer, CONTROL_PORT)))
@@ -47,7 +48,8 @@ impl Context {
         self.state.get().ports()?.hardware_id()
     }
 
-    /// Updates the record to say that this machine, at its current address, is the node.
+    /// Updates the record to show that this machine, at its current address, owns the node's
+    /// identity.
     pub(super) fn claim(&self, record: &mut NodeRecord) {
         record.local_addr = self.local_address(record.advertise);
         record.hardware_id = self.hardware_id();

@@ -37,8 +37,12 @@ impl ControlHandler {
         let has_same_key = own
             .zip(peer.identity)
             .is_some_and(|(own, caller)| own.peer().public_key_digest == caller.public_key_digest);
-        let refusal =
-            || RpcError::new(ErrorCode::NotFound, "this machine is not the caller's node");
+        let refusal = || {
+            RpcError::new(
+                ErrorCode::NotFound,
+                "this machine does not have the same node identity as the caller",
+            )
+        };
         if stream.recv::<()>().await.is_ok() {
             // The error is ignored, because a caller that has disconnected needs no reply.
             drop(stream.reply(&has_same_key.then_some(self.boot).ok_or_else(refusal)).await);

@@ -32,7 +32,7 @@ pub(super) enum LifecycleError {
     Found(#[from] shoal_manager::manager::FoundingError),
     #[error("failed to use the new certificate")]
     Identity(#[from] shoal_transport::identity::IdentityError),
-    #[error("failed to delete the manager's log")]
+    #[error("failed to delete the manager's Raft log")]
     Forget(#[from] shoal_manager::manager::RecordError),
     #[error("invalid join token")]
     Token(#[from] shoal_transport::token::ParseTokenError),
@@ -58,8 +58,8 @@ impl LifecycleError {
                 ". If you have a copy of the directory `certs`, restore it and restart the \
                  daemon; with autolock the key is in `keys.sealed` there. Otherwise join the \
                  cluster again with `shoal join`. If the key is lost, joining creates a new node \
-                 and stops the tasks here: then remove the old node with `shoal node rm`, and \
-                 take the data of each volume over with `shoal volume adopt`"
+                 and stops the tasks on this machine. In that case, remove the old node with \
+                 `shoal node rm`, and recover the data of each volume with `shoal volume adopt`"
             }
             _ => "",
         }

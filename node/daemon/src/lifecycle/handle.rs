@@ -1,5 +1,5 @@
-//! Runs the transitions one at a time. Only the daemon's shutdown interrupts one, which is as safe
-//! as a crash.
+//! Runs the node's lifecycle transitions one at a time. Only the daemon's shutdown can interrupt a
+//! transition, and that is as safe as a crash at the same point.
 
 use super::context::Context;
 use super::error::LifecycleError;
@@ -118,8 +118,8 @@ impl Lifecycle {
     }
 
     /// Acts on clone check results. It takes this machine out of the cluster when another machine
-    /// is the node, readmits it when it is chosen, and moves the node to the machine's new address.
-    /// Never returns.
+    /// owns the node's identity, readmits this machine when it is chosen as the owner, and moves
+    /// the node to the machine's new address. Never returns.
     fn follow_outcomes(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
@@ -172,8 +172,9 @@ impl Lifecycle {
         }
         let node = self.node.clone();
         Box::pin(async move {
-            // A single address may be that of a manager which this node has never known, so an
-            // ordinary join is tried before regrouping.
+            // A single address may belong to a manager that this node has never known. So an
+            // ordinary join is tried first, before the address is treated as the new address of a
+            // known node.
             if remotes.len() == 1 && joining.await.is_ok() {
                 return Ok(());
             }
@@ -181,7 +182,7 @@ impl Lifecycle {
         })
     }
 
-    /// The address that the cluster has for this node, if the machine no longer has it.
+    /// Returns the node's address as the cluster knows it, if the machine has lost that address.
     pub(crate) fn lost_address(&self) -> Option<IpAddr> {
         let ip = self.state().member()?.advertise.ip();
         let record = NodeRecord::load(&self.node.options.data_root).ok()??;
@@ -228,7 +229,10 @@ impl Lifecycle {
     pub(crate) async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
         let (manager, _) = self.state().require_manager()?;
         if !force && let Err(err) = manager.confirmed_cluster().await {
-            let text = format!("{err}; use --force to back up the state that this manager has");
+            let text = format!(
+                "{err}; use --force to back up this manager's local state, which may be out of \
+                 date"
+            );
             return Err(RpcError::new(err.code, text));
         }
         aside(move || write_backup(&manager.newest_state()?, &key)).await

@@ -36,7 +36,8 @@ pub(super) async fn leave(member: &Member) {
                 }
             }
             Some(LeaveProgress::TimedOut(awaited)) => {
-                tracing::warn!(%awaited, "the leave timeout has passed; clients may still connect here");
+                tracing::warn!(%awaited, "timed out waiting for traffic to move; clients may still \
+                     connect to this node");
                 return;
             }
             Some(LeaveProgress::Left | LeaveProgress::Last) => return,
@@ -50,7 +51,7 @@ pub(super) async fn leave(member: &Member) {
     }
 }
 
-/// Tries the managers one at a time.
+/// Sends the shutdown notice to the managers one at a time, and returns the first response.
 async fn ask(member: &Member) -> Option<LeaveProgress> {
     let request = ControlRequest::from(LeaveForShutdown);
     let calls = member.ports.calls();
@@ -59,7 +60,8 @@ async fn ask(member: &Member) -> Option<LeaveProgress> {
         match call(&*calls, peer.addr, expect, Method::Attach, &request, CALL_DEADLINE).await {
             Ok(frame) => return LeaveProgress::from_frames(vec![frame]).ok(),
             Err(err) => {
-                tracing::debug!(err = %chain(&err), "a manager did not answer about leaving")
+                tracing::debug!(err = %chain(&err), "a manager did not respond to this node's \
+                     shutdown notice")
             }
         }
     }

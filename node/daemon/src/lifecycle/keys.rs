@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// Holds the 32 bytes of Raft's key, then the node's key.
+/// The format of the sealed file. Its payload is the 32 bytes of Raft's key, followed by the node's
+/// key.
 const SEALED: Envelope = Envelope(b"SHOALKEY");
 
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +131,7 @@ impl Keys {
             self.remove_sealed()?;
         }
         held.settled = Some(Protection(key.cloned()));
-        tracing::info!(sealed = key.is_some(), "the protection of this node's keys has changed");
+        tracing::info!(sealed = key.is_some(), "the encryption of this node's keys has changed");
         Ok(())
     }
 

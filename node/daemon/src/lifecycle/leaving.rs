@@ -50,7 +50,8 @@ pub(super) async fn empty(node: &Context, member: &Member) {
         Box::pin(ingress_nodes::leave(member)).await;
         let emptied = tokio::time::timeout(DRAIN_MAX, member.agent.emptied()).await;
         match emptied {
-            // No heartbeat may follow the good-bye, or the managers would consider the node alive.
+            // The goodbye is sent through the agent, because no heartbeat may follow it. The
+            // managers would otherwise consider the node alive.
             Ok(()) => drop(member.agent.say_goodbye().await),
             Err(_) => tracing::warn!("tasks did not stop in time; killing them"),
         }

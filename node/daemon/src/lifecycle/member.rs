@@ -35,7 +35,7 @@ const BTRFS_PROBE_PERIOD: Duration = Duration::from_secs(30);
 /// How often a node looks for the programs that backups need.
 const PROGRAMS_PROBE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Enters [`State::Starting`].
+/// Opens the node's ports, and changes its state to [`State::Starting`].
 pub(super) fn open_ports(
     node: &Context,
     listen: SocketAddr,
@@ -77,7 +77,8 @@ pub(super) fn reopen_ports(
     })
 }
 
-/// Goes from [`State::Starting`] to [`State::Active`].
+/// Starts the parts that every member runs, and changes the state from [`State::Starting`] to
+/// [`State::Active`].
 pub(super) async fn start(
     node: &Arc<Context>,
     ports: Arc<dyn Ports>,
@@ -190,7 +191,7 @@ async fn follow_bulk_port(member: Arc<Member>) {
     }
 }
 
-/// The node's description without its network part.
+/// Returns the node's description, without the network fields.
 async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> NodeDescription {
     let platform = shoal_image::machine_platform();
     NodeDescription {
@@ -232,7 +233,10 @@ pub(super) async fn announce_restart(node: &Context) {
     if let Some(member) = node.state.get().member()
         && !member.agent.announce_hold(PLANNED_RESTART_HOLD).await
     {
-        tracing::info!("the lease was not extended: tasks with `--on-partition stop` end with it");
+        tracing::info!(
+            "the lease was not extended: tasks with `--on-partition stop` will stop when it \
+             expires"
+        );
     }
 }
 
@@ -243,7 +247,7 @@ pub(super) async fn hand_over_leadership(node: &Context) {
     let handed = manager.consensus().transfer_leadership(None);
     // An error means that this manager does not lead, or has no successor.
     if let Ok(Ok(())) = tokio::time::timeout(HAND_OVER_MAX, handed).await {
-        tracing::info!("handed the leadership over");
+        tracing::info!("transferred leadership to another manager");
     }
 }
 
@@ -260,7 +264,7 @@ pub(super) async fn stop(node: &Context) {
             member.ports.clone()
         }
     };
-    // The role loop has ended, so the role no longer changes.
+    // The role loop has ended, so it can't start or stop the manager concurrently with this code.
     if let Some(manager) = node.state.manager() {
         // `State::Starting` keeps serving Raft, because a stopping leader must still receive
         // messages from its successor. Otherwise it would wait for a timeout while the lease of its

@@ -39,7 +39,7 @@ impl RecordError {
 /// The record, as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeRecord {
-    /// Format of this file.
+    /// The format version of this file.
     pub(crate) version: u32,
     /// Where the control port listens.
     pub(crate) listen: SocketAddr,
@@ -58,7 +58,8 @@ pub(crate) struct NodeRecord {
     /// advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local_addr: Option<IpAddr>,
-    /// Set while another machine is acting as this node. See [`shoal_model::cluster::clones`].
+    /// The mark that identifies this machine as a clone. It is set while another machine is acting
+    /// as this node. See [`shoal_model::cluster::clones`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mark: Option<BootId>,
     /// The [`crate::Ports::hardware_id`] of the machine that had `local_addr`.

@@ -67,7 +67,7 @@ pub(super) async fn restore_in_place(
     if !member.ports.identity().current().is_none_or(trusts) {
         return Err(refused(
             "the root certificate was rotated after this backup, so no node would accept this \
-             manager: use a newer one, or leave with `shoal leave --force` and let all nodes join again",
+             manager: use a newer backup, or leave with `shoal leave --force` and rejoin all nodes",
         ));
     }
     if has_session(&member) {
@@ -93,8 +93,8 @@ async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
     let alone = matches!(members.as_slice(), [only] if only.node_id == node_id);
     if has_quorum && !alone {
         return Err(refused(
-            "the managers have a quorum, so a new cluster would run beside theirs: use `shoal \
-             node demote` to have fewer managers",
+            "the managers have a quorum, so forcing a new cluster would result in two clusters: \
+             use `shoal node demote` to reduce the number of managers",
         ));
     }
     Ok(manager)
@@ -105,7 +105,8 @@ fn has_session(member: &Member) -> bool {
 }
 
 async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {
-    // The lock is fair, and this caller queues for it before it asks the role loop to release it.
+    // The lock is fair, so queue for it first, and only then ask the role loop to release it. This
+    // caller then acquires it before the role loop can take it again.
     let ask = async { node.role_turn_wanted.notify_one() };
     futures_util::future::join(node.role_turn.lock(), ask).await.0
 }
@@ -113,7 +114,8 @@ async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {
 fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Result<(), RpcError> {
     let invalid = |text: String| Err(RpcError::new(ErrorCode::InvalidArgument, text));
     if options.spec != ClusterSpec::default() || options.signing_ca.is_some() {
-        let text = "`Spec`: the cluster keeps its settings: change them afterwards with \"docker swarm update\"";
+        let text = "`Spec`: settings can't be changed while recovering a cluster; change them \
+             afterwards with \"docker swarm update\"";
         return invalid(text.to_owned());
     }
     if let Some(wanted) =
@@ -124,7 +126,8 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
             != record.and_then(|record| record.data_path_addr).unwrap_or(member.advertise.ip())
         {
             return invalid(format!(
-                "`DataPathAddr`: {wanted}: the node keeps its address: leave it out"
+                "`DataPathAddr`: the address can't be changed to {wanted} while recovering a \
+                 cluster; omit it"
             ));
         }
     }
@@ -136,7 +139,8 @@ fn check_options(node: &Context, member: &Member, options: &InitOptions) -> Resu
             .map_err(LifecycleError::Address)?;
     if wanted != member.advertise {
         return invalid(format!(
-            "`AdvertiseAddr`: {wanted}: this manager advertises {}: leave the address out, or change it first with `shoal join --token none {wanted}`",
+            "`AdvertiseAddr`: {wanted}: this manager advertises {}; omit the address, or change \
+             it first with `shoal join --token none {wanted}`",
             member.advertise
         ));
     }

@@ -47,8 +47,8 @@ pub(super) async fn run(node: &Context, remotes: &[String]) -> Result<(), RpcErr
         return Ok(());
     }
     Err(unavailable(format!(
-        "no node of this cluster answers at {}: check that it runs, is unlocked and has its control \
-         port open for UDP, and repeat the command",
+        "no node of this cluster responds at {}: check that the node is running, is unlocked and \
+         has its control port open for UDP, then repeat the command",
         silent.join(", ")
     )))
 }
@@ -84,7 +84,9 @@ async fn add_own(node: &Context, sightings: &mut Sightings) -> Result<(), RpcErr
     let mut own = member.advertise;
     if let Some(record) = record.filter(|record| node.has_moved(record)) {
         if clones::ask_original(node, &*member.ports, own).await.is_some() {
-            let text = format!("this machine is a clone, and its original still answers at {own}");
+            let text = format!(
+                "this machine is a clone, and the original machine still responds at {own}"
+            );
             return Err(unavailable(text));
         }
         let peer = sightings.values().next().filter(|_| record.advertises_own_address());
@@ -116,8 +118,8 @@ async fn gather_managers(
         }
     }
     Err(unavailable(
-        "the managers have not come together at these addresses: give the current address of each \
-         one. If most of them are lost for good, run `shoal init --force-new-cluster`",
+        "the managers did not reconnect at these addresses: specify the current address of each \
+         manager. If most of them are permanently lost, run `shoal init --force-new-cluster`",
     ))
 }
 

@@ -42,8 +42,8 @@ pub(super) fn move_to(node: &Context, record: &mut NodeRecord, ip: IpAddr) {
     record.former = (!node.has_address(old.ip())).then_some(former);
 }
 
-/// Whether a manager that leads at a new address may adopt that address automatically, once nothing
-/// responds at its old one.
+/// Returns whether a manager that is the leader at a new address may adopt that address
+/// automatically, once nothing responds at its old address.
 pub(super) async fn is_unopposed(node: &Context, record: &NodeRecord) -> bool {
     let Ok((manager, own)) = node.state.get().require_manager() else { return false };
     // It is not enough that nothing responds at the old address, because a firewall may hide the

@@ -24,13 +24,13 @@ const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to start the manager.
 const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
 
-const WITH_QUORUM: &str = "it gets a new log automatically if the other managers have a quorum; \
-     if they can't have one, run `shoal init --force-new-cluster` on a manager with an intact \
-     log, or, if there is none, `shoal swarm restore` here";
+const WITH_QUORUM: &str = "this manager gets a new log automatically if the other managers have a \
+     quorum. If they can't reach a quorum, run `shoal init --force-new-cluster` on a manager with \
+     an intact log. If no log is intact, run `shoal swarm restore` here";
 const WITHOUT_MANAGERS: &str = "if the cluster has other managers, run `shoal join --token none \
-     ADDRESS` here, with the address of one; if it has none, run `shoal swarm restore` here";
-const BY_HAND: &str = "if other managers remain, run `shoal node demote` and `shoal node promote` for \
-     this node on one of them to give it a new log";
+     ADDRESS` here with the address of one of them; otherwise run `shoal swarm restore` here";
+const BY_HAND: &str = "if other managers remain, give this node a new Raft log: on one of them, \
+     run `shoal node demote` and `shoal node promote` for this node";
 
 pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) {
     let mut changes = member.ports.identity().subscribe();
@@ -138,7 +138,7 @@ async fn demote(node: &Context) -> bool {
     forgotten.is_ok()
 }
 
-/// Enters [`Role::Manager`].
+/// Starts the manager, and changes the node's role to [`Role::Manager`].
 pub(super) async fn start_manager(
     node: &Context,
     ports: &dyn Ports,

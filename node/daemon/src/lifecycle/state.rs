@@ -31,15 +31,15 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The message of a node that its managers no longer recognise.
+/// The error message for a node that has been removed from its cluster.
 const REMOVED: &str = "this node was removed from the cluster, and its tasks were stopped: use `shoal leave \
      --force`, then `shoal join` to rejoin";
 
-/// The message of a machine that is kept out.
-pub(super) const KEPT_OUT: &str = "another machine is this node (one is a clone), so this one \
-     runs no tasks: `shoal leave --force` makes it a standalone machine, and keeps its volumes. \
-     To make it the node instead, run `shoal node choose` on a manager, or \
-     `shoal init --force-new-cluster` here if the other was the only manager";
+/// The error message for a machine that is kept out of the cluster because it is a clone.
+pub(super) const KEPT_OUT: &str = "another machine has this node's identity (one of the two is a \
+     clone), so this machine runs no tasks. Run `shoal leave --force` to make it a standalone \
+     machine that keeps its volumes. To make it the node instead, run `shoal node choose` on a \
+     manager, or `shoal init --force-new-cluster` here if the other machine was the only manager";
 
 #[derive(Clone, Default)]
 pub(crate) enum State {
@@ -57,7 +57,7 @@ pub(crate) enum State {
     /// The node's keys are sealed. It serves nothing until it is unlocked, and then resumes.
     Locked,
     /// Another machine is acting as this node. This machine only polls whether it has been chosen
-    /// instead.
+    /// to replace that machine.
     KeptOut(Arc<dyn Ports>, Arc<NodeRecord>),
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum Role {
     FailedManager(String),
 }
 
-/// The parts that run in every role.
+/// The components that a cluster member runs, whether it is a worker or a manager.
 pub(crate) struct Member {
     pub(crate) node_id: NodeId,
     pub(super) cluster_id: ClusterId,
@@ -84,7 +84,7 @@ pub(crate) struct Member {
     pub(super) loops: TaskTracker,
 }
 
-/// Clones share one state.
+/// A handle to the node's state. Clones of the handle share the same state.
 #[derive(Clone, Default)]
 pub(super) struct SharedState(Opaque<watch::Sender<Arc<State>>>);
 
@@ -123,7 +123,7 @@ impl State {
         self.member().cloned().ok_or_else(none)
     }
 
-    /// The running manager, and this node's id.
+    /// Returns the running manager and this node's id, or an error if no manager runs.
     pub(crate) fn require_manager(&self) -> Result<(ManagerHandle, NodeId), RpcError> {
         let node_id = self.require_member()?.node_id;
         let text = match self.role() {
@@ -134,7 +134,7 @@ impl State {
         Err(RpcError::new(ErrorCode::Unavailable, text))
     }
 
-    /// The state in the API's terms.
+    /// Converts the state to the form that the API reports.
     pub(super) fn local(&self) -> LocalNode {
         let state = match self {
             Self::Alone => LocalState::Inactive,

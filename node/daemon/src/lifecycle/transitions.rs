@@ -42,7 +42,8 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
 }
 
 /// Lets a clone of a manager replace its original, which no longer responds. This applies if the
-/// clone is kept out, or if it is a manager at a new address that no node has reached.
+/// clone is kept out of the cluster, or if it is a manager at a new address that no node has
+/// reached.
 async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<(), RpcError> {
     let state = node.state.get();
     let stored = NodeRecord::load(&node.options.data_root).ok().flatten();
@@ -59,8 +60,8 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
         return Err(kept_out());
     }
     if clones::ask_anybody(node, &**ports, record).await.is_some() {
-        let text = "this machine is a clone, and its cluster still answers: use `shoal node choose` \
-             on a manager, or switch the original off if it is the only one";
+        let text = "this machine is a clone, and its cluster still responds: use `shoal node \
+             choose` on a manager, or shut down the original machine if it is the only manager";
         return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
     }
     let record = NodeRecord::clone(record);
@@ -231,16 +232,19 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
     let known = member.managers();
     for remote in &options.remote_addrs {
         for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
-            // The user vouches for this address, as in a first join.
+            // The manager at this address is trusted because the user has specified the address, as
+            // in a first join.
             match managers_at(&*calls, addr, &own).await {
                 Ok(managers) if managers.iter().all(|manager| known.contains(manager)) => {}
                 Ok(managers) => {
-                    tracing::warn!(%addr, "trusting the managers listed by this address");
+                    tracing::warn!(%addr, "trusting the list of managers received from this \
+                         address");
                     member.agent.trust_managers(managers);
                     return Ok(());
                 }
                 Err(err) => {
-                    tracing::warn!(%addr, err = %chain(&err), "this address did not list any managers")
+                    tracing::warn!(%addr, err = %chain(&err), "failed to get a list of managers \
+                         from this address")
                 }
             }
         }
@@ -354,7 +358,8 @@ async fn ask_to_join(
 ) -> Result<(Identity, CertificateResponse), LifecycleError> {
     let calls = ports.calls();
     let availability = options.availability;
-    // A follower whose leader has just died answers `Unavailable`.
+    // `Unavailable` also indicates an election, because a follower returns it when its leader has
+    // just died.
     let is_election = |error: &RpcError| {
         use ErrorCode::{NotLeader, OutcomeUnknown, Unavailable};
         matches!(error.code, NotLeader | OutcomeUnknown | Unavailable)
@@ -384,9 +389,10 @@ async fn ask_to_join(
     }
 }
 
-/// Makes one attempt, and returns whether another should follow.
+/// Makes one attempt to rejoin the node's cluster, and returns whether to retry.
 pub(super) async fn resume(node: &Arc<Context>) -> ControlFlow<()> {
-    // The user may have joined or left between two attempts.
+    // Check the state again, because the user may have joined or left a cluster since the previous
+    // attempt.
     if !matches!(*node.state.get(), State::Pending | State::Stranded(_)) {
         return ControlFlow::Break(());
     }
@@ -493,7 +499,7 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
             );
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
-        // The node has no means to notify the cluster.
+        // The node can't notify the cluster, so it only removes its tasks locally.
         leaving::remove_tasks(node).await;
     } else if let State::KeptOut(ports, record) = &*state {
         if !force {
@@ -523,7 +529,8 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
     } else {
         let member = state.require_member()?;
-        // A manager that is not running still counts towards the quorum.
+        // Even a manager that is not running needs `force` to leave, because it still counts
+        // towards the quorum.
         if !force && leaving::stays_manager(node, &member).await {
             let text = "this node is a manager: demote it first with `shoal node demote self`, or use \
                  --force, which leaves the cluster without quorum unless a majority of its \

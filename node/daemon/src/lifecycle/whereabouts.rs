@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The time that managers get to elect a leader and to store their addresses.
+/// How long calls are redirected to the managers' new addresses. In this time the managers must
+/// elect a leader and store those addresses.
 const DETOUR_LIFE: Duration = Duration::from_secs(60);
 
 /// The new addresses that the operator has specified. They survive a restart of the manager.
@@ -63,7 +64,8 @@ impl Directions {
         Ok(Whereabouts { node_id: member.node_id, has_leader: member.leader_addr().is_some() })
     }
 
-    /// Acts on the request, unless this node has a leader.
+    /// Applies a relocation request. The request is ignored if this node has a session with a
+    /// leader.
     pub(super) fn follow(&self, state: &State, request: &Relocation) {
         let Some(member) = state.member().filter(|it| it.leader_addr().is_none()) else { return };
         match request {

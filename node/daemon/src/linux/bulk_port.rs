@@ -31,7 +31,7 @@ impl OwnNode for ThisNode {
 
 pub(super) struct BulkHandler {
     pub(super) managers: KnownManagers,
-    /// Signals when `managers` has changed.
+    /// The control port's handler. It is used here to get notified when `managers` has changed.
     pub(super) control: Arc<dyn RpcHandler>,
     pub(super) spread: Spread,
     pub(super) volume_supervisor: shoal_volumes::VolumeSupervisor,

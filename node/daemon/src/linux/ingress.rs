@@ -126,7 +126,9 @@ impl Ingress {
 fn nameless_certificate() -> Option<SiteCertificate> {
     let made = site::temporary("shoal.invalid", SystemTime::now().into());
     let made = made
-        .inspect_err(|err| tracing::warn!(%err, "failed to make a certificate for load balancers"))
+        .inspect_err(
+            |err| tracing::warn!(%err, "failed to create a certificate for load balancers"),
+        )
         .ok()?;
     let key = Redacted(pem("PRIVATE KEY", &made.key_der.0));
     Some(SiteCertificate { chain: pem("CERTIFICATE", &made.der), key })

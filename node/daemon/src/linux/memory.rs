@@ -31,8 +31,8 @@ impl MemoryWatch {
         self.take(self.node.memory())
     }
 
-    /// A shortage ends only when twice the minimum is available, so that a machine near the limit
-    /// does not flap.
+    /// Records a reading, and returns whether memory is short. A shortage ends only when twice the
+    /// minimum is available, so that a machine near the limit does not flap.
     fn take(&self, memory: Memory) -> bool {
         let percent = u64::from(self.min_free_percent) * if self.is_short() { 2 } else { 1 };
         let is_low = memory.available_bytes < memory.total_bytes / 100 * percent;

@@ -1,4 +1,5 @@
-//! The real machine: QUIC on threads of its own, the engine, and the kernel's networks.
+//! The implementation for a real machine: QUIC endpoints on dedicated threads, the container
+//! engine, and kernel networking.
 
 mod bulk_port;
 mod disk;

@@ -46,7 +46,10 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     let _file = SocketFile(path);
     let _client = listener.accept().await?;
     port.send_replace(bulk.move_away()?);
-    tracing::info!(port = *port.borrow(), "the bulk port was moved for another daemon");
+    tracing::info!(
+        port = *port.borrow(),
+        "changed the bulk port because another daemon needs that port"
+    );
     Ok(())
 }
 
@@ -62,7 +65,8 @@ pub(super) fn ask_for(addr: std::net::SocketAddr) -> io::Result<()> {
     if is_free_within(addr, WAIT_MAX) { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
 }
 
-/// Waits for a socket that is being closed.
+/// Waits up to `wait_max` for the UDP socket that is bound to `addr` to close. Returns whether the
+/// address became free.
 pub(super) fn is_free_within(addr: std::net::SocketAddr, wait_max: Duration) -> bool {
     let deadline = Instant::now() + wait_max;
     while UdpSocket::bind(addr).is_err_and(|err| err.kind() == io::ErrorKind::AddrInUse) {

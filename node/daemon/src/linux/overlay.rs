@@ -119,7 +119,8 @@ impl OverlaySettings {
             }
         };
         if let Err(err) = engine.join_overlay(overlay.clone(), addresses).await {
-            tracing::error!(err = %chain(&err), "failed to hand the overlay to the engine");
+            tracing::error!(err = %chain(&err), "failed to connect the overlay network to the \
+                 engine");
         }
         with(Some(overlay))
     }
@@ -168,8 +169,8 @@ async fn beside_docker(port: u16, data_root: &Path) -> u16 {
     tracing::warn!(
         port,
         next,
-        "Docker is in a swarm on this machine, so WireGuard takes the next port: open that in the \
-         firewall, or choose one with `--wireguard-port`"
+        "Docker is in a swarm on this machine, so WireGuard uses the next port: open that port in \
+         the firewall, or choose another with `--wireguard-port`"
     );
     next
 }
@@ -177,7 +178,7 @@ async fn beside_docker(port: u16, data_root: &Path) -> u16 {
 pub(super) struct KernelOverlay {
     instance: InstanceTag,
     floating: FloatingHandle,
-    /// `None` if this machine can't have an overlay.
+    /// The running overlay, or `None` if this machine can't run one.
     handle: Option<OverlayHandle>,
     ingress: Option<Arc<Ingress>>,
 }

@@ -169,7 +169,7 @@ pub(super) fn any_port(like: SocketAddr) -> SocketAddr {
     }
 }
 
-/// One thread for the bulk port.
+/// A runtime with one thread, which serves the bulk port.
 struct BulkRuntime {
     handle: tokio::runtime::Handle,
     runtime: Mutex<Option<tokio::runtime::Runtime>>,
@@ -194,8 +194,8 @@ impl BulkRuntime {
 
 impl Drop for BulkRuntime {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, which would block the other tasks of the
-        // calling thread.
+        // The runtime is stopped explicitly, because dropping it would wait for its threads, and so
+        // block the other tasks of the calling thread.
         self.stop();
     }
 }

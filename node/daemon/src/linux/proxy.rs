@@ -36,7 +36,8 @@ pub(crate) struct QueriedProxy {
 }
 
 impl QueriedProxy {
-    /// Called when the daemon starts, and records that start time.
+    /// Wraps the proxy's handle. It is called when the daemon starts, and records the current time
+    /// as the start time.
     pub(crate) fn new(proxy: ProxyHandle) -> Self {
         Self { proxy, started: Instant::now() }
     }
@@ -60,7 +61,8 @@ impl OwnProxy for QueriedProxy {
     }
 }
 
-/// Returns the source from which the history collects the proxy's requests.
+/// Returns a function that takes the proxy's recorded requests. The history calls it to collect
+/// them.
 pub(crate) fn request_source(proxy: ProxyHandle) -> impl Fn() -> BoxFuture<'static, Taken> + Send {
     move || {
         let proxy = proxy.clone();
@@ -77,8 +79,8 @@ pub(crate) fn failure_recorder(data_root: &Path, proxy: ProxyHandle) -> FailureR
     FailureRecorder::new(data_root, Arc::new(take))
 }
 
-/// The service or container that has published a TCP port. Looking up the owner of the listening
-/// socket would only find the daemon or netd.
+/// Returns the service or container that has published a TCP port. The engine is queried, because
+/// the owner of the listening socket is only the daemon or netd.
 async fn publisher(engine: EngineHandle, port: u16) -> Option<String> {
     let is_in_mesh = |port_config: &PortConfig| {
         (port_config.mode, port_config.protocol, port_config.published)

@@ -10,7 +10,7 @@ use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::Platform;
 
-/// Uses the engine's mirrors, proxies and certificates.
+/// A registry client that uses the engine's mirrors, proxies and certificates.
 pub(super) struct EngineRegistries {
     pub(super) engine: EngineHandle,
     pub(super) spread: Spread,
@@ -68,8 +68,8 @@ fn refusal(err: &PullError) -> RpcError {
         PullError::Registry(RegistryError::Denied { repository, .. }) => RpcError::new(
             ErrorCode::PermissionDenied,
             format!(
-                "the registry denies access to `{repository}`: push the image there, or update the \
-                 service with `--with-registry-auth`"
+                "the registry denies access to `{repository}`: push the image to that repository, \
+                 or update the service with `--with-registry-auth`"
             ),
         ),
         _ => RpcError::new(ErrorCode::Unavailable, err.to_string()),

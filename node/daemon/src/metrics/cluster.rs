@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The labels of an object, and the object.
 type Row<'a, const N: usize, T> = ([String; N], &'a T);
 
-/// The samples of the rows that have a value.
+/// Returns one sample for each row for which `value` returns a number.
 fn samples<'a, const N: usize, T>(
     rows: &'a [Row<'_, N, T>],
     value: impl Fn(&T) -> Option<u64>,
@@ -111,7 +111,7 @@ fn write_services(state: &State, out: &mut Scrape) {
                 .into(),
         )
     });
-    gauge("shoal_job_running", "1 while a scheduled job has a run.", &|it| {
+    gauge("shoal_job_running", "1 while a scheduled job is running.", &|it| {
         it.spec.schedule.as_ref().map(|_| (!it.is_idle()).into())
     });
     let ended = |it: &Service, how| it.runs.find(how)?.ended_at.map(seconds);
@@ -132,7 +132,7 @@ fn write_tasks(state: &State, out: &mut Scrape) {
     }));
     let names = ["service", "task", "id", "node"];
     let ready = samples(&rows, |it| Some(in_rotation(state, it).into()));
-    out.family(Gauge, "shoal_task_ready", "1 if the task gets connections.", names, ready);
+    out.family(Gauge, "shoal_task_ready", "1 if the task receives connections.", names, ready);
     let restarts = samples(&rows, |it| Some(it.status.restarts.into()));
     out.family(
         Counter,
@@ -152,7 +152,7 @@ fn write_routes(state: &State, out: &mut Scrape) {
         Some(state.tasks_by_service(service.id).filter(|task| in_rotation(state, task)).count()
             as u64)
     });
-    let help = "Tasks that get the route's requests.";
+    let help = "Tasks that receive the route's requests.";
     out.family(Gauge, "shoal_route_ready_tasks", help, ["route", "service"], ready);
     let ends = state.certificates().filter_map(|certificate| {
         Some(([certificate.name.as_str()], seconds(certificate.served()?.not_after)))
@@ -169,7 +169,7 @@ fn write_volumes(state: &State, out: &mut Scrape) {
     let mut gauge = |name: &str, help: &str, value: &dyn Fn(&Volume) -> Option<u64>| {
         out.family(Gauge, name, help, ["volume", "id", "node"], samples(&rows, value));
     };
-    gauge("shoal_volume_size_bytes", "The size at the last measurement.", &|it| {
+    gauge("shoal_volume_size_bytes", "Size of the volume at the last measurement.", &|it| {
         it.status.size_bytes
     });
     gauge("shoal_volume_backup_timestamp_seconds", "When the last backup was finished.", &|it| {

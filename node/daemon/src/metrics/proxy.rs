@@ -19,7 +19,7 @@ pub(super) fn write(counters: &ProxyCounters, out: &mut Scrape) {
     );
     out.histograms(
         "shoal_route_duration_seconds",
-        "Time from a request until the head of its response.",
+        "Time from receiving a request until its response headers.",
         "route",
         &DURATION_BOUNDS_MS.map(|ms| ms as f64 / 1e3),
         routes.iter().map(|(route, it)| {

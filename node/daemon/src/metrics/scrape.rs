@@ -27,7 +27,8 @@ impl From<f64> for Number {
     }
 }
 
-/// The name of a counter is given without `_total`, which the encoder appends.
+/// The metrics of one scrape. Counter names are given without the `_total` suffix, which the
+/// encoder appends.
 #[derive(Debug, Default)]
 pub(super) struct Scrape(Registry);
 
@@ -54,7 +55,7 @@ impl Scrape {
             (labels.into_iter().zip(values.map(str::to_owned)).collect(), value.into())
         };
         let samples = samples.into_iter().map(sample).collect();
-        // The registry ends each help text with a full stop of its own.
+        // The trailing full stop is removed, because the registry appends one to each help text.
         self.0.register(name, help.trim_end_matches('.'), Family { kind, samples });
     }
 

@@ -1,5 +1,5 @@
-//! A daemon restarts from the files of each step of a transition. It must be wholly inside the
-//! cluster or outside.
+//! Simulates a crash at each step of a transition, by restarting a daemon from that step's files.
+//! The daemon must then be either fully in the cluster or fully outside it.
 
 use super::host::Host;
 use shoal_api::{InitOptions, LocalState};
@@ -119,8 +119,8 @@ async fn assert_all_or_nothing(crashed: &Host, crashes: Vec<TempDir>) {
     assert_eq!(outcomes, ["active", "inactive"].into());
 }
 
-/// Copies the data root at each step that has other files than the step before. Then stops the
-/// node.
+/// Runs `transition`, and copies the data root at each step where its files differ from the
+/// previous step. Then stops the node.
 async fn crashes_during(host: &Host, transition: impl Future<Output = ()>) -> Vec<TempDir> {
     let (copies, received) = std::sync::mpsc::channel();
     let root = host.root.path().to_owned();
@@ -149,7 +149,8 @@ fn copy(root: &Path, files: &BTreeSet<PathBuf>) -> TempDir {
         let target = copy.path().join(file.strip_prefix(root).unwrap());
         fs::create_dir_all(target.parent().unwrap()).unwrap();
         if let Err(err) = fs::copy(file, target) {
-            // Another thread may have renamed a temporary file.
+            // The file may be missing, because another thread may have renamed a temporary file
+            // since it was listed.
             assert_eq!(err.kind(), io::ErrorKind::NotFound);
         }
     }

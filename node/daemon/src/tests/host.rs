@@ -67,7 +67,8 @@ impl Host {
     pub(super) async fn restart(self, damaged: &[&str]) -> Self {
         self.node.shutdown().await;
         for name in damaged {
-            // A new file has no checksum, so it is not repaired.
+            // The file is replaced instead of overwritten. A new file has no checksum, so the
+            // daemon does not repair it.
             std::fs::remove_file(self.path(name)).unwrap();
             std::fs::write(self.path(name), "").unwrap();
         }
@@ -108,7 +109,8 @@ impl Host {
         }
     }
 
-    /// Retries, because the node's own reports change its version.
+    /// Sets a node's role. The update is retried, because the node's own status reports change its
+    /// version.
     pub(super) async fn set_role(&self, id: NodeId, role: NodeRole) {
         let deadline = Instant::now() + WAIT_MAX;
         loop {

@@ -25,8 +25,8 @@ pub(super) struct TestMachine {
 }
 
 impl TestMachine {
-    /// The hook runs whenever the node opens its ports, starts or leaves the overlay, or changes
-    /// Raft's directory.
+    /// Sets the hook that runs whenever the node opens its ports, starts or leaves the overlay, or
+    /// changes Raft's directory.
     pub(super) fn on_step(&self, hook: Option<Hook>) {
         *self.hook.lock() = hook;
     }

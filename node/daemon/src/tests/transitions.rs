@@ -1,4 +1,4 @@
-//! Transitions that succeed, fail, overlap or lose their caller.
+//! Tests of transitions that succeed, fail, overlap, or whose caller is cancelled.
 
 use super::host::Host;
 use futures_util::FutureExt as _;
@@ -126,8 +126,8 @@ async fn shutdown_interrupts_a_join_and_refuses_later_requests() {
 async fn a_failed_init_or_join_frees_its_ports_and_leaves_no_membership() {
     let manager = Host::founded().await;
     let host = Host::new();
-    // A directory in the place of the assignments file makes the agent fail, which is the last part
-    // to start.
+    // Make the agent fail to start, by creating a directory where its assignments file belongs. The
+    // agent is the last component to start.
     std::fs::create_dir_all(host.path("agent/assignments")).unwrap();
     let init = host.node.init(InitOptions::default()).await.unwrap_err();
     host.assert_alone();

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerDefaults {
     pub ulimits: Vec<Ulimit>,
-    /// Zero: 64 MiB.
+    /// The default size of `/dev/shm` in bytes. Zero means 64 MiB.
     pub shm_size_bytes: i64,
-    /// `default-ipc-mode` is `shareable` instead of `private`.
+    /// Whether `default-ipc-mode` is `shareable` instead of `private`.
     pub ipc_shareable: bool,
-    /// `default-cgroupns-mode` is `host` instead of `private`.
+    /// Whether `default-cgroupns-mode` is `host` instead of `private`.
     pub cgroupns_host: bool,
     pub no_new_privileges: bool,
     /// The path of a seccomp profile in Docker's format, `unconfined` or `builtin`. An empty string
@@ -31,6 +31,6 @@ pub struct ContainerDefaults {
     pub cpu_rt_period_us: i64,
     /// Microseconds of real-time scheduling that all containers together may have in each period.
     pub cpu_rt_runtime_us: i64,
-    /// `overlay2.size=10G`.
+    /// The default storage options, such as `overlay2.size=10G`.
     pub storage_opts: Vec<String>,
 }

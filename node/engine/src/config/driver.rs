@@ -11,7 +11,7 @@ pub enum Driver {
     Ipvlan,
     Overlay,
     Host,
-    /// `none`, and networks that only hold a configuration.
+    /// The driver of the `none` network, and of configuration-only networks.
     Null,
 }
 

@@ -30,7 +30,7 @@ use network_request::{Link, Mac, NetworkRequest};
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContainerPort {
-    /// Number, never zero.
+    /// The port number. It is never zero.
     pub port: u16,
     pub protocol: Transport,
 }
@@ -109,7 +109,7 @@ pub enum NetworkMode {
     /// The default bridge.
     #[default]
     Bridge,
-    /// The host's own.
+    /// The host's network namespace.
     Host,
     /// Only a loopback interface.
     None,
@@ -120,7 +120,7 @@ pub enum NetworkMode {
 }
 
 impl NetworkMode {
-    /// Reads Docker's text.
+    /// Parses a network mode in Docker's string format.
     pub fn parse(text: &str) -> Self {
         match text {
             "" | "default" | "bridge" => Self::Bridge,
@@ -185,30 +185,30 @@ impl fmt::Display for NamespaceMode {
 pub enum RestartPolicy {
     #[default]
     No,
-    /// Always, also after a start of the engine.
+    /// Always restart the container, and also start it when the engine starts.
     Always,
-    /// Always, unless the user stopped it.
+    /// Always restart the container, unless the user stopped it.
     UnlessStopped,
-    /// When the exit code is not zero.
+    /// Restart the container when its exit code is not zero.
     OnFailure {
         /// Maximum number of restarts; zero: no limit.
         retries_max: u32,
     },
 }
 
-/// How output is kept.
+/// The logging configuration for a container's output.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LogConfig {
     /// `json-file`, `none`, or empty for the engine's default.
     pub driver: String,
-    /// `max-size`, `max-file`.
+    /// The log driver's options, such as `max-size` and `max-file`.
     pub options: BTreeMap<String, String>,
 }
 
 /// A device of the host that the container sees.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceMapping {
-    /// On the host.
+    /// The device's path on the host.
     pub host_path: String,
     /// The device's path in the container. If it is empty, the host's path is used.
     pub container_path: String,
@@ -216,12 +216,13 @@ pub struct DeviceMapping {
     pub permissions: String,
 }
 
-/// Devices that a vendor describes: `--gpus`, `--device vendor.com/class=name`.
+/// A request for devices that a vendor describes, from `--gpus` or `--device
+/// vendor.com/class=name`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceRequest {
-    /// `cdi`, a vendor such as `nvidia`, or empty.
+    /// The device driver: `cdi`, a vendor such as `nvidia`, or empty.
     pub driver: String,
-    /// -1: all.
+    /// The number of devices. -1 means all.
     pub count: i64,
     pub device_ids: Vec<String>,
     pub capabilities: Vec<Vec<String>>,
@@ -234,7 +235,7 @@ pub enum IpcSharing {
     Private,
     /// Other containers may join it.
     Shareable,
-    /// Private, and without `/dev/shm`.
+    /// The namespace is private, and `/dev/shm` is not mounted.
     NoMemory,
 }
 
@@ -256,25 +257,25 @@ pub struct ResourceLimits {
     /// Bytes of memory and swap together; -1: unlimited; 0: twice the memory.
     pub memory_swap_bytes: i64,
     pub memory_reservation_bytes: i64,
-    /// Billionths of one CPU.
+    /// The CPU limit, in billionths of one CPU.
     pub nano_cpus: i64,
-    /// Relative weight; 1024 is one share.
+    /// The relative CPU weight, where 1024 is one full share.
     pub cpu_shares: i64,
     /// Microseconds of CPU time per period.
     pub cpu_quota: i64,
-    /// Microseconds.
+    /// The CPU scheduling period in microseconds.
     pub cpu_period: i64,
-    /// `0-2,4`.
+    /// The CPUs that the container may run on, such as `0-2,4`.
     pub cpuset_cpus: String,
-    /// `0-1`.
+    /// The memory nodes that the container may use, such as `0-1`.
     pub cpuset_mems: String,
     /// Maximum number of processes and threads; -1 and 0: no limit.
     pub pids_limit: i64,
-    /// 0 to 100.
+    /// The swappiness, from 0 to 100.
     pub memory_swappiness: Option<i64>,
     pub cpu_rt_period_us: i64,
     pub cpu_rt_runtime_us: i64,
-    /// 10 to 1000.
+    /// The relative block I/O weight, from 10 to 1000.
     pub blkio_weight: u16,
     /// For each kind of block device rule, the device paths and their values.
     pub block_devices: BTreeMap<BlockRule, Vec<(String, u64)>>,
@@ -311,7 +312,8 @@ pub struct HostConfig {
     pub cloud_metadata: bool,
     /// Publish every exposed port on a free host port.
     pub publish_all_ports: bool,
-    /// Bindings of ports that are not exposed have no effect, as before version 1.52 of the API.
+    /// Whether to ignore the bindings of ports that are not exposed, as API versions before 1.52
+    /// do.
     pub publish_exposed_only: bool,
     pub links: Vec<Link>,
     pub restart_policy: RestartPolicy,
@@ -325,7 +327,7 @@ pub struct HostConfig {
     /// `KEY=VALUE`, as in `--security-opt`.
     pub security_opt: Vec<String>,
     pub read_only_rootfs: bool,
-    /// Name servers; empty: the host's.
+    /// The name servers. If the list is empty, the host's name servers are used.
     pub dns: Vec<String>,
     pub dns_search: Vec<String>,
     pub dns_options: Vec<String>,
@@ -340,7 +342,7 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cgroupns_mode: Option<NamespaceMode>,
     pub resources: ResourceLimits,
-    /// -1000 to 1000.
+    /// The OOM score adjustment, from -1000 to 1000.
     pub oom_score_adj: i32,
     /// Do not let the kernel kill processes when memory runs out (cgroup v1 only).
     pub oom_kill_disable: bool,
@@ -369,24 +371,25 @@ pub struct HostConfig {
     pub annotations: BTreeMap<String, String>,
     /// The parent control group. If it is empty, the daemon's default is used.
     pub cgroup_parent: String,
-    /// `c 1:3 rwm`.
+    /// Additional device cgroup rules, such as `c 1:3 rwm`.
     pub device_cgroup_rules: Vec<String>,
     pub device_requests: Vec<DeviceRequest>,
-    /// `size`.
+    /// The storage options, such as `size`.
     pub storage_opt: BTreeMap<String, String>,
     /// The driver for volumes in the short form; empty: `local`.
     pub volume_driver: String,
     pub umask: Option<u32>,
     /// Use the host's user namespace even if the daemon remaps users.
     pub userns_host: bool,
-    /// Set by the engine at creation, from the daemon's `userns-remap`.
+    /// The user namespace's id mapping. The engine sets it at creation, from the daemon's
+    /// `userns-remap`.
     pub id_map: Option<shoal_runtime::IdMap>,
     /// Whether the daemon created the sources of all of this container's bind mounts. If so, their
     /// owners are remapped like those of volumes. Clients can't set this field.
     pub owns_binds: bool,
-    /// The name that the client used for Shoal's runtime.
+    /// The runtime name that the client specified. It refers to Shoal's runtime.
     pub runtime: String,
-    /// Empty or `default`, which mean the same.
+    /// The isolation technology: empty or `default`, which mean the same.
     pub isolation: String,
     /// The path of `--cidfile`, which only the client uses.
     pub container_id_file: String,
@@ -411,7 +414,7 @@ impl ContainerConfig {
 /// [stops it](shoal_model::primitives::fencing) even if no daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fencing {
-    /// Nanoseconds of CLOCK_BOOTTIME.
+    /// The deadline, in nanoseconds on `CLOCK_BOOTTIME`.
     pub deadline_boottime_ns: u64,
 }
 
@@ -422,10 +425,10 @@ pub struct Fencing {
 pub struct ContainerConfig {
     /// Reference or id of the image.
     pub image: String,
-    /// Host name; empty: the short id.
+    /// The host name. If it is empty, the container's short id is used.
     pub hostname: String,
     pub domainname: String,
-    /// `user[:group]`; empty: the image's.
+    /// The user to run as, written `user[:group]`. If it is empty, the image's user is used.
     pub user: String,
     /// The client attaches standard input (reported by inspect).
     pub attach_stdin: bool,
@@ -448,7 +451,7 @@ pub struct ContainerConfig {
     /// The entrypoint. `None` selects the image's entrypoint. An empty list removes the image's
     /// entrypoint, and `[""]` removes the image's command too.
     pub entrypoint: Option<Vec<String>>,
-    /// Working directory; empty: the image's.
+    /// The working directory. If it is empty, the image's working directory is used.
     pub working_dir: String,
     pub labels: Labels,
     /// Targets of anonymous volumes.
@@ -459,7 +462,7 @@ pub struct ContainerConfig {
     pub kept_volumes: BTreeMap<String, String>,
     /// Ports that the image or the user declares.
     pub exposed_ports: BTreeSet<ContainerPort>,
-    /// Health check; `None`: the image's.
+    /// The health check. `None` selects the image's health check.
     pub healthcheck: Option<Healthcheck>,
     /// The shell that runs a `CMD-SHELL` health check. An empty list means `/bin/sh -c`.
     pub shell: Vec<String>,
@@ -489,7 +492,8 @@ pub struct ContainerConfig {
     /// Whether the network mode `bridge` no longer implies the default bridge. That is the case if
     /// the container has left that network, or if `networks` already contains it.
     pub off_default_bridge: bool,
-    /// Whether the container has the mode `none`, but has left that network and may join others.
+    /// Whether the container has the network mode `none`, but was disconnected from the `none`
+    /// network and so may join other networks.
     pub off_none: bool,
     /// The requested MAC address for the container's first network.
     #[serde(skip)]

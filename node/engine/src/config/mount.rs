@@ -17,7 +17,7 @@ pub struct ContainerMount {
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountSource {
-    /// A bind, a volume or a tmpfs.
+    /// A bind mount, a volume or a tmpfs.
     Common(MountKind),
     /// The files of an image, given by name or id. They are read-only, unless the image is an
     /// uploaded bind mount.

@@ -4,7 +4,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// MTU of Ethernet.
+/// The default MTU of a bridge, which is Ethernet's MTU.
 pub const BRIDGE_MTU_DEFAULT: u32 = 1500;
 
 /// A block of addresses that is cut into subnets for new networks.
@@ -58,9 +58,10 @@ pub struct NetworkOptions {
     pub ip6tables: bool,
     /// Other machines may reach published ports at the containers' own addresses.
     pub allow_direct_routing: bool,
-    /// Packets with this mark, under this mask, may enter every bridge.
+    /// The firewall mark and its mask. Packets that match them may enter every bridge.
     pub bridge_accept_fwmark: Option<(u32, u32)>,
-    /// The host's IPv6 addresses also serve ports of containers that have only IPv4.
+    /// Whether the host's IPv6 addresses also serve the published ports of containers that have
+    /// only IPv4.
     pub userland_proxy: bool,
     /// Let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,

@@ -46,7 +46,7 @@ pub struct Link {
 pub struct Mac(pub [u8; 6]);
 
 impl NetworkRequest {
-    /// A network without any settings.
+    /// Creates a request to join `network`, without any further settings.
     pub fn to(network: &str) -> Self {
         Self { network: network.to_owned(), ..Self::default() }
     }
@@ -59,7 +59,7 @@ impl NetworkRequest {
         self.network == DEFAULT_NETWORK
     }
 
-    /// The request to send to the managers, unless the network is local.
+    /// Returns the attachment request to send to the managers, or `None` if the network is local.
     pub(crate) fn for_managers(&self) -> Option<AttachmentRequest> {
         self.local_id.is_none().then(|| AttachmentRequest {
             network: self.network.clone(),

@@ -8,15 +8,15 @@ use shoal_model::TaskId;
 /// set it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Owner {
-    /// A client of the API, or a build.
+    /// The container was created by an API client or by a build.
     #[default]
     User,
-    /// The agent, for this task.
+    /// The container was created by the agent, for this task.
     Task(TaskId),
-    /// The daemon, for a restore test.
+    /// The container was created by the daemon, for a restore test.
     #[serde(rename = "Rehearsal")]
     RestoreTest,
-    /// The builder, for a step of a build that is confined to a stack.
+    /// The container was created by the builder, for a step of a build that is confined to a stack.
     StackBuild,
 }
 

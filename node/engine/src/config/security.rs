@@ -88,7 +88,8 @@ impl<'a> Security<'a> {
         }
     }
 
-    /// The profile that the runtime must apply.
+    /// Returns the AppArmor profile that the runtime must apply, or `None` if the container is
+    /// unconfined.
     pub(crate) fn apparmor_transition(&self) -> Option<String> {
         self.apparmor_profile().filter(|name| *name != UNCONFINED).map(str::to_owned)
     }
@@ -104,7 +105,7 @@ impl<'a> Security<'a> {
     }
 }
 
-/// Reads a boolean as Go does, and so as Docker does.
+/// Parses a boolean with the same rules as Go, and therefore as Docker.
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),

@@ -44,13 +44,13 @@ const WAIT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// has returned, and rely on Docker being too slow to have removed the container by then.
 const AUTO_REMOVE_AFTER_MIN: Duration = Duration::from_millis(500);
 
-/// One container.
+/// The actor that manages one container.
 pub(crate) struct ContainerActor {
     pub(super) env: Arc<Env>,
     pub(super) dir: ContainerDir,
     pub(super) record: Arc<ContainerRecord>,
     pub(super) state: State,
-    /// What is kept on disk about the last run. [`Self::state_record`] adds the phase.
+    /// The persisted data about the last run. [`Self::state_record`] adds the phase.
     pub(super) stored: StateRecord,
     health: Option<Health>,
     pub(super) execs: Execs,
@@ -128,7 +128,7 @@ impl ContainerActor {
         State::stopped(self.stored.started_at.is_some())
     }
 
-    /// The present state in its form on disk.
+    /// Returns the current state in the form in which it is stored on disk.
     pub(super) fn state_record(&self) -> StateRecord {
         let phase = self.state.phase(self.stored.started_at.is_some());
         StateRecord { phase, ..self.stored.clone() }
@@ -186,7 +186,8 @@ impl ContainerActor {
     /// until the run's shim handle is dropped.
     fn follow_faults(&self, mut changes: watch::Receiver<Option<String>>, ctx: &mut Context<Self>) {
         if let Some(err) = fault(&self.record, &self.state) {
-            tracing::error!(container_id = %self.record.id, err, "a container can't be controlled");
+            tracing::error!(container_id = %self.record.id, err, "the daemon has lost control of a \
+                 container");
         }
         let changed = async move { changes.changed().await.map(|()| changes) };
         ctx.spawn(changed.into_actor(self).map(|changes, actor, ctx| {
@@ -431,8 +432,8 @@ impl ContainerActor {
 
     fn end_events(&mut self, ended: &Ended) -> Vec<Event> {
         let mut events = Vec::new();
-        // Without kill counts, `oom_killed` may refer to a child process whose kill has been
-        // reported already.
+        // Without kill counts, `oom_killed` may refer to a child process whose kill was already
+        // reported. So check that the kill can be new before emitting an event.
         let may_be_new =
             ended.kills.is_some() || ended.code == EXIT_KILLED || self.stored.last_kill.is_none();
         if ended.oom_killed && may_be_new {
@@ -686,7 +687,7 @@ pub(super) fn fault(record: &ContainerRecord, state: &State) -> Option<String> {
     Some(ShimError::Uncontrollable { reason }.to_string())
 }
 
-/// A container as clients see it.
+/// Builds the description of a container that clients see.
 fn describe(
     env: &Env,
     dir: &ContainerDir,

@@ -19,7 +19,7 @@ use actix::{ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Starts the container, now or when that is possible.
+/// Starts the container when the engine starts, or as soon afterwards as that is possible.
 pub(crate) struct StartAtBoot;
 message!(StartAtBoot => ());
 
@@ -27,7 +27,7 @@ impl Handler<StartAtBoot> for ContainerActor {
     type Result = ();
 
     fn handle(&mut self, _: StartAtBoot, ctx: &mut Self::Context) -> Self::Result {
-        // A user may already have started the container, or begun to remove it.
+        // Do nothing if a user has already started the container, or has begun to remove it.
         if !matches!(self.state.status(), ContainerStatus::Created | ContainerStatus::Exited) {
             return;
         }
@@ -110,7 +110,8 @@ async fn await_others(env: &Env, record: &ContainerRecord) {
     // A name that is resolved only now can refer to this very container, which must not wait for
     // itself.
     for mut other in others.into_iter().filter(|other| other.id != record.id) {
-        // If the other container is gone or not running afterwards, the start reports that.
+        // The result is ignored. If the other container is gone or not running after the wait, this
+        // container's start reports the error.
         drop(
             other
                 .snapshots

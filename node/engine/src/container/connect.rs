@@ -1,5 +1,5 @@
-//! Network setup and teardown for a container that starts or exits, where it involves other
-//! containers and event listeners.
+//! The parts of a container's network setup and teardown that involve other containers and event
+//! listeners.
 
 use super::directory::{Peer, Rewire};
 use super::env::Env;
@@ -33,7 +33,10 @@ pub(super) async fn settle(env: &Env, config: &mut ContainerConfig) -> Result<()
         if link.alias.is_empty()
             || link.alias.contains(|c: char| c.is_whitespace() || c.is_control() || c == '=')
         {
-            return Err(EngineError::invalid("link", format!("{:?} is not an alias", link.alias)));
+            return Err(EngineError::invalid(
+                "link",
+                format!("{:?} is not a valid alias", link.alias),
+            ));
         }
         let child = linked_container(env, link).await?.info();
         (link.id, link.name) = (Some(child.id), child.name.clone());
@@ -168,7 +171,7 @@ pub(super) fn notify_linked(env: &Arc<Env>, id: ContainerId) {
                 shared.find_container(&parent.to_string()).await?.rewire.send(Rewire).await?
             };
             if let Err(err) = sent.await {
-                tracing::debug!(container_id = %parent, %err, "a link was not brought up to date");
+                tracing::debug!(container_id = %parent, %err, "failed to update a container link");
             }
         });
     }

@@ -30,7 +30,7 @@ pub(crate) struct Made {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Makes a container under a name that the supervisor has reserved for it.
+/// Creates a container under a name that the supervisor has reserved for it.
 pub(crate) async fn create(
     env: &Arc<Env>,
     id: ContainerId,
@@ -122,7 +122,8 @@ async fn undo(env: &Env, id: ContainerId, made_volumes: Vec<String>) {
             // Only the volume's record is removed, because a plugin's volume may have contained
             // data before.
             match env.volumes.send(By(RemoveVolume(name), None)).await? {
-                // Another container has started using the new named volume in the meantime.
+                // A conflict is not an error: another container has started using the new named
+                // volume in the meantime, so the volume stays.
                 Ok(()) | Err(EngineError::Conflict { .. }) => {}
                 Err(err) => return Err(err),
             }
@@ -362,7 +363,8 @@ async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<Mou
     Ok(inherited)
 }
 
-/// Puts the [kept volumes](ContainerConfig::kept_volumes) that still exist in place of new ones.
+/// Replaces new anonymous volumes with the [kept volumes](ContainerConfig::kept_volumes) that still
+/// exist.
 async fn reuse_kept_volumes(
     env: &Env,
     config: &ContainerConfig,

@@ -36,7 +36,7 @@ impl Peer {
 #[derive(Debug, Clone)]
 pub(crate) struct Snapshot {
     pub(crate) info: Arc<ContainerInfo>,
-    /// Runs that have ended since the engine started.
+    /// The number of runs that have ended since the engine started.
     pub(crate) exits: u64,
     /// The exit code of the last finished run. It is kept because the next run may have begun
     /// before a waiting client reads it.

@@ -27,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 /// The maximum number of images whose account files are cached.
 const ACCOUNTS_CACHED_MAX: usize = 64;
 
-/// Shared by all actors.
+/// The resources that all actors share.
 pub(crate) struct Env {
     pub(crate) options: EngineOptions,
     /// The daemon's runtime. Long-running work is spawned on it, and the arbiters only coordinate.
@@ -40,7 +40,8 @@ pub(crate) struct Env {
     pub(crate) volume_dir: VolumeDir,
     pub(crate) gates: Gates,
     pub(crate) events: Addr<EventBus>,
-    /// Set as soon as the supervisor runs, which itself needs this `Env`.
+    /// The interface to the supervisor. It is set only once the supervisor runs, because the
+    /// supervisor itself needs this `Env`.
     pub(crate) directory: OnceLock<Directory>,
     pub(crate) removed_log_sink: OnceLock<RemovedLogSink>,
     pub(crate) sources: Sources,
@@ -82,7 +83,7 @@ impl Env {
         Arc::clone(&self.policy.borrow())
     }
 
-    /// Notifies the listeners.
+    /// Sends an event to the event listeners.
     pub(crate) async fn publish(&self, event: Event) {
         bus::publish(&self.events, event).await;
     }
@@ -112,7 +113,8 @@ impl Env {
         lower
     }
 
-    /// The identity of an exec or a probe. An empty `user` means the container's user.
+    /// Resolves the user and groups that an exec or a health probe runs as. An empty `user` means
+    /// the container's user.
     pub(crate) async fn identity(
         &self,
         record: &ContainerRecord,

@@ -267,7 +267,8 @@ impl ContainerActor {
     }
 }
 
-/// Records the execs for the next engine, and hands over the running ones.
+/// Saves the execs to disk for the next engine, and returns the running ones so that they can be
+/// handed over.
 pub(crate) struct ReleaseExecs;
 message!(ReleaseExecs => Vec<KeptExec>);
 
@@ -308,7 +309,8 @@ impl Handler<ExecStarted> for ContainerActor {
     fn handle(&mut self, message: ExecStarted, _: &mut Self::Context) {
         let ExecStarted { id, pid, process } = message;
         if let Ok(exec) = self.execs.get(&id) {
-            // A client may have resized the terminal while the exec was starting.
+            // Apply the latest terminal size, because a client may have resized the terminal while
+            // the exec was starting.
             if let (Some(master), Some(size)) = (&process.terminal, exec.config.console_size)
                 && let Err(err) = master.resize(size.width, size.height)
             {
@@ -347,7 +349,8 @@ impl Handler<ExplainExecKill> for ContainerActor {
     }
 }
 
-/// Queries why the node or its kernel has killed a process in a task since an exec began.
+/// Queries why the node or its kernel has killed a process in a task, if that happened after an
+/// exec began.
 struct WhyKilled {
     since: Timestamp,
 }

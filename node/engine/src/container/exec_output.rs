@@ -19,7 +19,8 @@ const TERMINAL_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Exited(Option<watch::Receiver<()>>);
 
 impl Exited {
-    /// Dropping the sender reports the exit.
+    /// Returns a sender and the signal that belongs to it. Dropping the sender signals that the
+    /// process has exited.
     pub(crate) fn new() -> (watch::Sender<()>, Self) {
         let (running, exited) = watch::channel(());
         (running, Self(Some(exited)))
@@ -44,7 +45,7 @@ impl ExecPipe {
         Self { reader, buffer: BytesMut::new() }
     }
 
-    /// Safe to cancel.
+    /// Returns the next chunk of output. This method is cancel safe.
     pub(crate) async fn next(&mut self, exited: &Exited) -> Option<Bytes> {
         let reader = self.reader.as_mut()?;
         self.buffer.reserve(READ_BYTES);

@@ -40,7 +40,8 @@ pub(super) enum ExecPhase {
 }
 
 pub(super) struct Process {
-    /// Locked by the task that waits for the exit, until `release` is dropped.
+    /// The exec's handle. The task that waits for the exit keeps it locked until `release` is
+    /// dropped.
     pub(super) handle: Arc<Mutex<Option<ExecHandle>>>,
     pub(super) release: oneshot::Sender<()>,
     pub(super) terminal: Option<StreamFd>,
@@ -60,7 +61,7 @@ impl Execs {
     /// Loads the execs that an earlier engine recorded when it stopped.
     pub(crate) fn load(dir: &ContainerDir) -> Self {
         let table = ExecDir::of(dir.path()).load().unwrap_or_else(|err| {
-            tracing::warn!(err = chain(&err), "a container's earlier execs are unknown");
+            tracing::warn!(err = chain(&err), "failed to load a container's earlier execs");
             Vec::new()
         });
         let mut execs = Self::default();

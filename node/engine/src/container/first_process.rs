@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub(super) struct FirstProcess(File);
 
 impl FirstProcess {
-    /// `None` if the container does not run.
+    /// Opens the container's first process. Returns `None` if the container is not running.
     pub(super) fn open(containers_dir: &Path, info: &ContainerInfo) -> Result<Option<Self>> {
         let pid = info.state.pid;
         if pid == 0 {

@@ -29,15 +29,16 @@ impl DiskAmount {
     }
 }
 
-/// What some files take.
+/// The disk usage of a set of files.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileUsage {
     pub all: DiskAmount,
-    /// The files that have changed lately.
+    /// The usage of the files that have changed recently.
     pub fresh: DiskAmount,
-    /// The files that were created lately, if the file system records that.
+    /// The usage of the files that were created recently, if the file system records creation
+    /// times.
     pub created: DiskAmount,
-    /// The files that are changing now.
+    /// The usage of the files that are currently changing.
     pub current: DiskAmount,
 }
 
@@ -107,7 +108,7 @@ pub fn empty_log(info: &ContainerInfo) -> io::Result<()> {
     for path in log_files(info) {
         let is_current = Some(&path) == info.log_path.as_ref();
         match if is_current { truncate(&path) } else { fs::remove_file(&path) } {
-            // A missing log file has just been rotated away.
+            // A missing log file is not an error, because log rotation has just removed it.
             Err(err) if err.kind() == io::ErrorKind::NotFound => {}
             done => done?,
         }
@@ -124,7 +125,8 @@ pub(super) fn empty_layer(upper: &Path) -> io::Result<()> {
             && file.blocks() > 0
             && let Err(err) = truncate(path)
         {
-            tracing::debug!(%err, "a file uses disk space until it is unmounted");
+            tracing::debug!(%err, "failed to truncate a file; it uses disk space until it is \
+                 unmounted");
         }
     });
     entries(upper).try_for_each(|path| shoal_tree::remove_tree(&path))

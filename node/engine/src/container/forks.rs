@@ -31,10 +31,10 @@ const SHARE_DIVISOR: u64 = 10;
 /// so not the cause of a shortage.
 const STEADY_AFTER: Duration = Duration::from_secs(120);
 
-const KILL_REASON: &str = "killed because it took the last processes or threads that it shares \
-                           with others: start fewer, or set `--limit-pids`";
+const KILL_REASON: &str = "killed because it exhausted the process and thread limit that it shares \
+     with other containers: start fewer processes, or set `--limit-pids`";
 
-/// What the last scan has found.
+/// The results of the last scan.
 #[derive(Default)]
 struct Known {
     /// The known runs, keyed by container id and the pid of the first process, which together
@@ -67,7 +67,7 @@ struct Peak {
     processes: u64,
 }
 
-/// Runs for as long as the engine does.
+/// Watches the containers' process counts for as long as the engine runs.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events: Addr<EventBus>) {
     let mut known = Known::default();
     let mut scanned_at = Instant::now();
@@ -137,7 +137,7 @@ async fn end_culprit(
         answer.ok()?.ok()?;
     }
     groups.kill_processes();
-    tracing::warn!(container_id = %entry.id, "killed a container for its number of processes");
+    tracing::warn!(container_id = %entry.id, "killed a container that ran too many processes");
     Some(entry.info().event("out_of_processes"))
 }
 
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn only_a_large_task_that_grows_is_killed() {
         let second = |number| Timestamp::default().plus(Duration::from_secs(number));
-        // Each task has its processes, and the second of its peak.
+        // Each task is given as its process count, and the time of its peak in seconds.
         for (case, spared, [one, other], expected) in [
             ("two forkers", 20, [(300, 900), (400, 900)], Some(2)),
             ("a forker beside a larger task", 20, [(330, 890), (170, 900)], Some(2)),

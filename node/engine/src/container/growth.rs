@@ -34,9 +34,9 @@ struct Peer {
     growth_bytes: u64,
 }
 
-/// Runs for as long as the engine does. It scans the tasks whenever the available memory has
-/// changed by one step, rather than on a timer. A leak over days is therefore detected like a leak
-/// over seconds, and an idle node scans no tasks.
+/// Adjusts the tasks' OOM scores for as long as the engine runs. It scans the tasks whenever the
+/// available memory has changed by one step, rather than on a timer. A leak over days is therefore
+/// detected like a leak over seconds, and an idle node scans no tasks.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     let mut trends = Trends::new();
     let mut scanned: Option<Memory> = None;

@@ -225,7 +225,7 @@ pub(crate) async fn probe_process(
     }
 }
 
-/// Reads both streams to their ends, and keeps the beginning.
+/// Reads stdout and stderr to their ends, and keeps only the beginning of the output.
 async fn read_both(stdio: Option<ExecStdio>, exited: &Exited, output: &mut Vec<u8>) {
     let Some(ExecStdio::Pipes { stdout, stderr, .. }) = stdio else {
         return;

@@ -128,12 +128,13 @@ pub struct KeptExec {
     pub(crate) detached: bool,
 }
 
-/// The execs that this process keeps.
+/// The execs that this process has taken over from an engine.
 #[derive(Debug, Default)]
 pub struct KeptExecs(BTreeMap<ExecId, Exited>);
 
 impl KeptExecs {
-    /// The returned future serves the exec until it ends, and records its code.
+    /// Takes over a running exec. The returned future serves the exec until it ends, and records
+    /// its exit code.
     pub fn keep(&mut self, exec: KeptExec) -> BoxFuture<'static, io::Result<()>> {
         let KeptExec { id, dir, mut handle, listener, terminal, detached } = exec;
         let (running, exited) = Exited::new();

@@ -7,7 +7,7 @@ use crate::info::ContainerInfo;
 use crate::requests::{OutputChunk, StdStream};
 use shoal_model::task::priority::Shortage;
 
-/// The notice about a container that has ended.
+/// Returns the kill notice for a container that has exited, or `None` if it needs none.
 pub(super) fn of_run(info: &ContainerInfo) -> Option<OutputChunk> {
     let state = &info.state;
     if !info.config.ends_with_client {

@@ -34,7 +34,8 @@ fn now<T: 'static>(actor: &ContainerActor, value: T) -> Atomic<T> {
 }
 
 impl ContainerActor {
-    /// The shim, or an error that says what can't be done without it.
+    /// Returns the running container's shim. If the container is not running, returns an error that
+    /// begins with `what`.
     pub(crate) fn shim(&self, what: &str) -> Result<ShimHandle> {
         self.state.run().map(|run| run.shim.clone()).ok_or_else(|| {
             EngineError::conflict(format!("{what}: container {} is not running", self.record.id))
@@ -55,7 +56,7 @@ impl ContainerActor {
     fn save_first(&self, ctx: &mut Context<Self>) -> oneshot::Receiver<Result<()>> {
         let (done, written) = oneshot::channel();
         let saving = self.save(Durability::Cached).into_actor(self);
-        // The caller may be gone.
+        // A failed send is ignored, because the caller may have stopped waiting for the result.
         ctx.wait(saving.map(|saved, _, _| drop(done.send(saved))));
         written
     }
@@ -112,7 +113,8 @@ impl Handler<By<Start>> for ContainerActor {
                     actor.failed_start(&err);
                     actor.publish();
                     if actor.record.config.host.auto_remove {
-                        // The client waits for the removal, as it does after any other exit.
+                        // A container with `--rm` is removed after a failed start too, because the
+                        // client waits for the removal as it does after any other exit.
                         actor.remove_self(ctx);
                         (Err(err), None)
                     } else {
@@ -138,9 +140,9 @@ impl Handler<By<Start>> for ContainerActor {
 pub(crate) enum Purpose {
     /// `kill`: the restart policy still applies, unless the signal is one that stops the container.
     Kill,
-    /// `stop` and forced removal: no restart by policy.
+    /// `stop` or a forced removal: the restart policy does not apply afterwards.
     Stop,
-    /// `restart`: like a stop, but a container with `--rm` stays.
+    /// `restart`: like a stop, but a container with `--rm` is not removed.
     Restart,
 }
 
@@ -201,8 +203,8 @@ impl Handler<By<Signal>> for ContainerActor {
                 tracing::warn!(container_id = %id, err = chain(&err), "failed to record a manual stop");
             }
             match shim.kill(number, false).await {
-                // The errors mean that the container has just exited, which was the purpose of the
-                // signal.
+                // These errors count as success. They mean that the container has just exited,
+                // which was the purpose of the signal.
                 Ok(()) | Err(ShimError::WrongState { .. } | ShimError::Lost { .. }) => {}
                 Err(err) => return Err(runtime_error("kill", id)(&err)),
             }
@@ -256,7 +258,7 @@ impl Handler<Evict> for ContainerActor {
                     Err(err) => return Err(runtime_error("kill", id)(&err)),
                 }
                 let Ok(ended) = tokio::time::timeout(EVICTION_TIME_MAX, shim.wait()).await else {
-                    return Err(EngineError::conflict(format!("container {id} did not end")));
+                    return Err(EngineError::conflict(format!("container {id} did not exit")));
                 };
                 ended.map_err(|err| runtime_error("kill", id)(&err))?;
             }
@@ -270,7 +272,7 @@ impl Handler<Evict> for ContainerActor {
     }
 }
 
-/// Freezes or thaws.
+/// Freezes or thaws the container's processes.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {
     On,
@@ -459,7 +461,7 @@ impl Handler<GetFencing> for ContainerActor {
     }
 }
 
-/// A client's streams.
+/// Attaches a client to the container's standard streams.
 pub(crate) struct Attach(pub(crate) AttachOptions);
 message!(Attach => Result<AttachStreams>);
 
@@ -557,7 +559,8 @@ impl Handler<Halt> for ContainerActor {
             if let Some(saving) = saving
                 && let Err(err) = saving.await
             {
-                tracing::warn!(container_id = %id, err = chain(&err), "failed to record that the daemon stops a container");
+                tracing::warn!(container_id = %id, err = chain(&err), "failed to record that the \
+                     daemon is stopping a container");
             }
             shim
         };

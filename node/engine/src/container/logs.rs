@@ -25,7 +25,8 @@ pub(crate) fn path(
     }
 }
 
-/// The queue of a container that logs to a collector.
+/// Returns the log queue of a container that forwards its log to a collector, or `None` for any
+/// other container.
 pub(crate) fn queue(options: &EngineOptions, record: &ContainerRecord) -> Option<Queue> {
     record.config.host.log.forwards().then(|| Queue::of(&options.data_root, record.id))
 }

@@ -18,7 +18,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// `None` if the container does not run.
+    /// Creates a meter for the container. Returns `None` if the container is not running.
     pub fn of(info: &ContainerInfo) -> Option<Self> {
         let dir = ContainerDir::at(info.upper_dir.parent()?.to_owned());
         let cgroups = Bundle::new(dir.bundle()).read_cgroups().ok()?;
@@ -27,7 +27,7 @@ impl Meter {
         info.state.status.is_running().then_some(Self { cgroups, pid })
     }
 
-    /// `None` once the run has ended.
+    /// Reads the counters. Returns `None` once the run has ended.
     pub fn read(&self) -> Option<Counters> {
         let links = self.pid.map(host::interfaces).unwrap_or_default();
         let net_bytes = links.iter().fold([0_u64; 2], |[received, sent], (_, link)| {

@@ -19,11 +19,12 @@ use crate::network::{Lease, etc_files, request};
 use actix::{ActorFutureExt as _, AtomicResponse, Handler, WrapFuture as _};
 use std::sync::Arc;
 
-/// A user's change.
+/// A user's request to change a container's networks or links.
 pub(crate) enum ChangeNetworks {
     Connect(Box<NetworkRequest>),
     Disconnect {
-        /// The network's name, its id, and the user's input.
+        /// The strings that may identify the network: its name, its id, and the text that the user
+        /// typed.
         names: Vec<String>,
         /// Proceed even if the managers can't be notified.
         force: bool,
@@ -35,14 +36,15 @@ message!(ChangeNetworks => Result<()>);
 
 type Answer = AtomicResponse<ContainerActor, Result<()>>;
 
-/// A container before and after a change.
+/// A container's records before and after a change to its networks.
 struct Change {
     env: Arc<Env>,
     dir: ContainerDir,
     before: Arc<ContainerRecord>,
     state: StateRecord,
     record: ContainerRecord,
-    /// The part of its lease that the container keeps. `None` unless it is running.
+    /// The network resources that the container keeps. It is `None` unless the container is
+    /// running.
     lease: Option<Lease>,
     force: bool,
 }
@@ -83,7 +85,8 @@ impl ContainerActor {
         }
         if !self.record.config.endpoints.is_empty() {
             return Err(forbidden(format!(
-                "container {name} is a task of a service: change the service (`svc update --network-add`, `--network-rm`)"
+                "container {name} is a task of a service: change the service's networks with \
+                 `shoal svc update --network-add` or `--network-rm`"
             )));
         }
         self.record.unreadable.clone().map_or(Ok(()), |reason| Err(EngineError::conflict(reason)))
@@ -252,7 +255,8 @@ impl Change {
         connect::apply(&self.env, &self.record, old, new).await?;
         if new.overlay().count() < old.overlay().count() {
             match self.sync_with_managers(&self.record).await {
-                // The address stays allocated until the container exits.
+                // With `force`, a failure to notify the managers is only logged. The address then
+                // stays allocated until the container exits.
                 synced if self.force => wiring.log_failure(synced),
                 synced => synced?,
             }

@@ -95,11 +95,13 @@ pub(super) async fn prepare(
     env.sources.during(&needed, work).await
 }
 
-/// Removes the copies that a removed container was the last to use, unless they were written to.
+/// Removes the copies of uploaded bind mounts that a removed container was the last to use, unless
+/// they were written to.
 pub(super) async fn release(env: &Env, points: &[MountPoint]) {
     for point in points.iter().filter(|point| point.is_project_copy() && !point.anonymous) {
         match remove_if_unwritten(env, &point.name).await {
-            // Another container has begun to use the copy, or it was already removed.
+            // These errors are expected: another container has begun to use the copy, or the copy
+            // was already removed.
             Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
             Err(err) => {
                 tracing::warn!(err = chain(&err), "failed to remove an uploaded bind mount")
@@ -108,7 +110,8 @@ pub(super) async fn release(env: &Env, points: &[MountPoint]) {
     }
 }
 
-/// A file that a container has written to the copy with this name.
+/// Returns the first file found that a container has written to `name`, which is a copy of an
+/// uploaded bind mount.
 pub(crate) async fn first_written(env: &Env, name: &str) -> Result<Option<Written>> {
     let volume = env.volumes.send(GetVolume(name.to_owned())).await??;
     blocking("scan of uploaded bind mounts", move || {
@@ -123,7 +126,10 @@ async fn remove_if_unwritten(env: &Env, name: &str) -> Result<()> {
         return Ok(());
     }
     if first_written(env, name).await?.is_some() {
-        tracing::info!(volume = name, "keeping an uploaded bind mount that a task changed");
+        tracing::info!(
+            volume = name,
+            "keeping an uploaded bind mount because a task has modified it"
+        );
         return Ok(());
     }
     env.drivers.remove(name, false, None).await

@@ -91,7 +91,7 @@ pub(crate) enum Phase {
     /// A start is in progress. If the engine dies now, recovery undoes whatever the start has
     /// created.
     Starting,
-    /// Runs under its shim.
+    /// The container is running under its shim.
     Running,
     Paused,
     Exited,
@@ -128,7 +128,7 @@ pub(crate) struct StateRecord {
 }
 
 impl StateRecord {
-    /// The counts up to which the run's kills have been reported.
+    /// Returns the OOM kill counts that have already been reported for this run.
     pub(crate) fn kill_counts(&self) -> KillCounts {
         self.last_kill.map(|(_, counts)| counts).unwrap_or_default()
     }
@@ -197,7 +197,8 @@ impl ContainerDir {
         self.0.join(format!("{id}-json.log"))
     }
 
-    /// Makes the directory with all that a container needs before its first start. Blocks.
+    /// Creates the directory, with everything that a container needs before its first start. This
+    /// function blocks.
     pub(crate) fn populate(&self, record: &ContainerRecord) -> Result<()> {
         for (path, mode) in [
             (self.0.clone(), 0o710),

@@ -102,7 +102,8 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
             if let Some(pid) = ShimHandle::living_shim(&path.join("bundle")) {
                 // A container that still runs is skipped once instead of being quarantined. That
                 // breaks a crash loop of the daemon just as well.
-                let reason = format!("it still runs, and ends with its shim, process {pid}");
+                let reason =
+                    format!("it is still running; to stop it, kill its shim, process {pid}");
                 *attempt = Attempt { count: 1, reason };
                 continue;
             }
@@ -202,7 +203,8 @@ async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
         let record_path = ContainerDir::at(path.to_owned()).record_path();
         match disk::read_record::<ContainerRecord>(&record_path) {
             Ok(Some(record)) => volumes = record.anonymous_volumes(),
-            // The removal was interrupted after the volumes were already gone.
+            // Without a record there are no volumes to remove: the removal was interrupted after
+            // they were already gone.
             Ok(None) => {}
             Err(err) => {
                 tracing::warn!(err = chain(&err), "a half-removed container's record can't be read")
@@ -272,7 +274,7 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
         let used = crate::volume::UseVolumes { container: id, names: vec![volume] };
         if let Err(err) = env.volumes.send(used).await? {
             let err = chain(&err);
-            tracing::warn!(container_id = name, err, "a volume of a container is gone");
+            tracing::warn!(container_id = name, err, "a container's volume is missing");
         }
     }
     let start = shim.is_none() && restart::wanted_at_boot(record.restart_policy(), &state);
@@ -284,7 +286,7 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
         kept = kept.and(env.sources.begin_run(id, &record.config.host, &record.mounts).await);
     }
     if let Err(err) = kept {
-        tracing::warn!(container_id = name, err = chain(&err), "a mount of a container is gone");
+        tracing::warn!(container_id = name, err = chain(&err), "a container's mount is missing");
     }
     let image = env.image(&record.image_id);
     let lease = match &image {
@@ -295,7 +297,7 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
         tracing::warn!(
             container_id = name,
             image = record.image_id,
-            "the image of a container is gone"
+            "a container's image is missing"
         );
     }
     let parts =
@@ -400,7 +402,8 @@ async fn settle(
     let was_running = matches!(state.phase, Phase::Running | Phase::Paused);
     match existing {
         Existing::Alive(shim) if was_running => {
-            // If the container has exited in the meantime, its exit is collected as after any run.
+            // The container is treated as running. If it has exited in the meantime, its exit is
+            // collected in the usual way.
             tracing::info!(container_id = %record.id, "container found running");
             align_freezer(record.id, &shim, state.phase).await;
             return Some(shim);

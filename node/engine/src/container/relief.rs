@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Runs for as long as the engine does, if the kernel measures stalls.
+/// Watches for memory thrashing for as long as the engine runs, provided that the kernel measures
+/// stalls.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     let mut last = (memory_stall(), Instant::now());
     while supervisor.connected() {

@@ -68,7 +68,8 @@ pub(super) async fn remove(
     };
     shoal_spawn::spawn_on(&runtime, async move {
         if let Err(err) = blocking("container removal", delete).await {
-            // The next start of the engine tries again.
+            // The failure is only logged, because the next start of the engine retries the
+            // deletion.
             tracing::warn!(container_id = %id, err = chain(&err), "failed to delete a removed container's files");
         }
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Pause before the first restart.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// Longest pause.
+/// The maximum delay before a restart.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// A run that lasts this long resets the restart delay to its minimum.
 const RUN_RESETS_BACKOFF: Duration = Duration::from_secs(10);

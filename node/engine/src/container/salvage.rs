@@ -4,7 +4,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use std::path::Path;
 
-/// The file of a record whose shape is unknown.
+/// The content of a record file, with the record left as untyped JSON because its format is
+/// unknown.
 #[derive(Default, serde::Deserialize)]
 struct RecordFile {
     record: Value,

@@ -173,7 +173,8 @@ async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -
     write_bundle(input, env.root_layers(prepared.lower), lease, spec).await
 }
 
-/// A container that should have the default AppArmor profile never starts without it.
+/// Loads the default AppArmor profile if the container uses it. A failure is an error, so that the
+/// container never starts without the profile.
 async fn load_profile(host: &HostConfig) -> Result<()> {
     if Security::of(host)?.apparmor_profile() != Some(DEFAULT_PROFILE) {
         return Ok(());
@@ -182,8 +183,8 @@ async fn load_profile(host: &HostConfig) -> Result<()> {
         exit_code: 128,
         errno: None,
         reason: format!(
-            "the AppArmor profile `{DEFAULT_PROFILE}` could not be loaded: {err}; \
-             `--security-opt apparmor=unconfined` runs the container without it"
+            "the AppArmor profile `{DEFAULT_PROFILE}` could not be loaded: {err}; use \
+             `--security-opt apparmor=unconfined` to run the container without it"
         ),
     };
     blocking("AppArmor profile", move || apparmor::load_default().map_err(failed)).await
@@ -236,8 +237,8 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     env.sources.announce(record.id, &record.mounts).await;
     for point in record.mounts.iter() {
         check_source(point, record.config.host.id_map.as_ref())?;
-        // An `rslave` mount that overlaps the data root is not checked, because the engine chose
-        // that propagation itself, whatever the host's mounts are.
+        // The propagation check is skipped for an `rslave` mount that overlaps the data root,
+        // because the engine itself chose that propagation, regardless of the host's mounts.
         if point.propagation != "rslave"
             || !crate::volume::mounts::overlaps(point, &env.options.data_root)
         {
@@ -263,8 +264,8 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
 /// owned by the container's root user. A volume's data is never recreated here.
 pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result<()> {
     let path = Path::new(&point.source);
-    // The path of a volume with a device is not checked, because a file server that hangs would
-    // hold up this thread.
+    // The path of a volume that is backed by a device is not checked, because an unresponsive file
+    // server would block this thread.
     if point.kind == MountPointKind::Tmpfs || point.has_device || path.exists() {
         return Ok(());
     }
@@ -458,7 +459,9 @@ pub(crate) async fn teardown(env: &Env, record: &ContainerRecord, shim: ShimHand
 async fn lock_layer(lock: &Arc<Mutex<()>>, name: &str) -> Result<OwnedMutexGuard<()>> {
     let locked = tokio::time::timeout(COPY_WAIT_MAX, Arc::clone(lock).lock_owned()).await;
     locked.map_err(|_| EngineError::Conflict {
-        message: format!("a copy into container `{name}` is still running: wait for it or end it"),
+        message: format!(
+            "a copy into container `{name}` is still running: wait for it to finish, or cancel it"
+        ),
     })
 }
 

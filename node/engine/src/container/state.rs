@@ -57,7 +57,7 @@ pub(super) struct Run {
 pub(super) enum StopRequest {
     /// Nobody has asked for a stop, so the restart policy and `--rm` decide what follows.
     None,
-    /// The restart policy does not apply.
+    /// A stop was requested, so the restart policy does not apply.
     Stop,
     /// The user will start the container again, so neither the restart policy nor `--rm` applies.
     Restart,
@@ -122,7 +122,8 @@ impl State {
         }
     }
 
-    /// The state as the next engine finds it on disk. Timers and removals don't outlive an engine.
+    /// Returns the phase to store on disk for the next engine. Restart timers and removals in
+    /// progress are not persisted.
     pub(super) const fn phase(&self, has_run: bool) -> Phase {
         match self {
             Self::Running(_) => Phase::Running,

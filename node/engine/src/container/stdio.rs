@@ -96,7 +96,8 @@ impl Input {
         Ok(())
     }
 
-    /// Must be called before the input is serialized for another process.
+    /// Prepares the input to be serialized for another process. It must be called before
+    /// serializing.
     pub fn suspend(&mut self) {
         if let Some(mut pending) = self.pending.take() {
             self.to = pending.try_recv().ok();
@@ -123,7 +124,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// Output that consists of one chunk.
+    /// Creates an output that consists of one chunk.
     pub fn message(chunk: OutputChunk) -> Self {
         Self { message: Some(chunk), ..Self::default() }
     }
@@ -173,7 +174,7 @@ impl Output {
         notice.ok()?.ok().map(Ok)
     }
 
-    /// All chunks.
+    /// Converts the output into a stream of all its chunks.
     pub fn into_stream(self) -> BoxStream<'static, Result<OutputChunk>> {
         stream::unfold(self, |mut output| async { Some((output.next().await?, output)) }).boxed()
     }
@@ -184,7 +185,8 @@ impl Output {
         self.exec.is_some()
     }
 
-    /// Must be called before the output is serialized for another process.
+    /// Prepares the output to be serialized for another process. It must be called before
+    /// serializing.
     pub async fn suspend(&mut self) {
         if let Some(log) = &mut self.past {
             log.reader.suspend().await;
@@ -210,8 +212,8 @@ impl ExecOutput {
             Some(bytes) = self.stdout.next(&self.exited) => (StdStream::Stdout, bytes),
             Some(bytes) = self.stderr.next(&self.exited) => (StdStream::Stderr, bytes),
             else => {
-                // Clients ask for the exit code once the output has ended: it must be known by
-                // then.
+                // Wait for the exit before ending the output, because clients request the exit code
+                // as soon as the output has ended.
                 self.exited.wait().await;
                 return None;
             }
@@ -243,7 +245,8 @@ impl Log {
         }))
     }
 
-    /// Must be called after the log was deserialized in another process.
+    /// Resumes watching for the container's exit. It must be called after the log was deserialized
+    /// in another process.
     pub fn resume(&mut self) {
         if let Some(end) = self.end.take() {
             let ended = self.reader.resume();

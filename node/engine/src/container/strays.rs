@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How often the engine checks whether a stray container has exited.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Guards the volumes of every running container of this engine that is not among the `known`.
+/// Protects the volumes of every running container of this engine that is not in `known`.
 pub(super) async fn guard_volumes(env: &Arc<Env>, known: &BTreeSet<ContainerId>) -> Result<()> {
     let id_of = |bundle: &Path| {
         let name = bundle.parent()?.strip_prefix(&env.containers_dir).ok()?;
@@ -32,7 +32,8 @@ pub(super) async fn guard_volumes(env: &Arc<Env>, known: &BTreeSet<ContainerId>)
         let Some(container) = id_of(&running.dir) else { continue };
         let volumes = written_volumes(env, &running).await?;
         let pid = running.pid;
-        tracing::error!(container_id = %container, pid, ?volumes, "a container runs, but its record is lost");
+        tracing::error!(container_id = %container, pid, ?volumes, "a container is running, but its \
+             record is lost");
         env.volumes.send(UseVolumes { container, names: volumes.clone() }).await??;
         env.gates.enter_stray(container, Stray { pid, volumes });
         shoal_spawn::spawn(release_at_end(Arc::downgrade(env), container, running));
@@ -60,7 +61,7 @@ async fn release_at_end(env: Weak<Env>, container: ContainerId, running: Running
     }
     if let Some(env) = env.upgrade() {
         env.gates.leave(container);
-        // It fails only if the engine is stopping.
+        // The error is ignored, because the send fails only if the engine is stopping.
         env.volumes.send(UnuseVolumes(container)).await.ok();
     }
 }

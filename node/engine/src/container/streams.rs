@@ -14,7 +14,8 @@ type Replies = (oneshot::Sender<StreamFd>, oneshot::Sender<Result<AttachOutput>>
 #[derive(Debug)]
 pub(crate) struct PendingAttach {
     options: AttachOptions,
-    /// Taken at the first start.
+    /// The channels that deliver the streams to the client. They are taken out when the container
+    /// first starts.
     replies: Mutex<Option<Replies>>,
 }
 
@@ -33,7 +34,8 @@ impl PendingAttach {
     fn deliver(&self, connected: Connected) {
         let replies = self.replies.lock().take();
         if let Some((input, output)) = replies {
-            // The client may have left, or have no input.
+            // Failed sends are ignored, because the client may have disconnected, or may not have
+            // attached its input.
             drop(output.send(connected.map(|streams| {
                 drop(input.send(streams.input.into_stream()));
                 streams.output

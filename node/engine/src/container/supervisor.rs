@@ -185,7 +185,7 @@ impl Actor for Supervisor {
     }
 }
 
-/// Makes a container.
+/// Creates a container.
 pub(crate) struct Create {
     pub(crate) name: Option<String>,
     pub(crate) config: ContainerConfig,
@@ -261,7 +261,7 @@ impl Handler<FindPeer> for Supervisor {
     }
 }
 
-/// Every container.
+/// Lists all containers.
 pub(crate) struct All;
 message!(All => Vec<Entry>);
 

@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn only_files_that_grow_into_the_last_memory_are_blamed() {
-        // Each reading has the MiB in files, and those available of 1,024.
+        // Each reading is the size of the tmpfs files and the available memory, in MiB, on a node
+        // with 1,024 MiB.
         for (case, readings, expected) in [
             ("a burst", [(0_u64, 500_u64), (480, 20), (480, 20)], Some(1)),
             ("a trickle", [(400, 65), (410, 55), (420, 45)], Some(2)),

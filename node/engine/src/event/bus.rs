@@ -8,7 +8,7 @@ use actix::{Actor, Addr, Context, Handler};
 use shoal_model::monitoring::event::Event;
 use std::sync::Arc;
 
-/// Remembers and forwards events.
+/// The actor that buffers recent events and forwards new ones to listeners.
 pub(crate) struct EventBus {
     recent: RecentEvents,
     tap: Option<Tap>,
@@ -29,7 +29,7 @@ impl Actor for EventBus {
     }
 }
 
-/// Something happened.
+/// Publishes an event.
 pub(crate) struct Publish(pub(crate) Event);
 message!(Publish => ());
 
@@ -71,7 +71,7 @@ impl Handler<Listen> for EventBus {
     }
 }
 
-/// How many streams of events are open.
+/// Returns the number of open event streams.
 pub(crate) struct CountListeners;
 message!(CountListeners => usize);
 
@@ -90,7 +90,7 @@ pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output 
     let sent = bus.clone().send(Publish(event));
     async move {
         if sent.await.is_err() {
-            tracing::debug!("an event came after the bus had stopped");
+            tracing::debug!("dropped an event because the event bus has stopped");
         }
     }
 }

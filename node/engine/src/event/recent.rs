@@ -18,7 +18,7 @@ const REPLAY_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of events by which a listener may lag behind.
 const LISTENER_EVENTS_MAX: usize = 1024;
 
-/// Remembers the latest events, and forwards new ones to listeners.
+/// Buffers the latest events, and forwards new ones to listeners.
 #[derive(Debug)]
 pub struct RecentEvents {
     past: VecDeque<Arc<Event>>,
@@ -46,7 +46,7 @@ impl Default for RecentEvents {
 }
 
 impl RecentEvents {
-    /// Adds an event, and forgets the oldest ones beyond 1,024 events or 16 MiB.
+    /// Adds an event, and evicts the oldest events once the buffer exceeds 1,024 events or 16 MiB.
     pub fn push(&mut self, event: Arc<Event>) {
         self.past_bytes += event.text_bytes();
         while (self.past.len() == REPLAY_EVENTS_MAX || self.past_bytes > REPLAY_BYTES_MAX)
@@ -59,7 +59,7 @@ impl RecentEvents {
         drop(self.sender.send(event));
     }
 
-    /// The remembered events, the oldest first.
+    /// Returns the buffered events, oldest first.
     pub(crate) fn past(&self) -> impl Iterator<Item = &Arc<Event>> {
         self.past.iter()
     }
@@ -91,8 +91,8 @@ impl Subscription {
         self.past.iter().map(|event| event.time).min().unwrap_or_else(crate::clock::now)
     }
 
-    /// The events that pass the filter. A listener that falls too far behind gets an error, which
-    /// ends the stream.
+    /// Returns a stream of the events that match the filter. A listener that falls too far behind
+    /// gets an error, which ends the stream.
     pub fn into_stream(self) -> BoxStream<'static, Result<Event>> {
         let Self { filter, past, receiver } = self;
         let EventFilter { since, until, filters } = filter;

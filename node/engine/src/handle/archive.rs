@@ -26,14 +26,14 @@ use tokio::io::AsyncRead;
 const NOBODY: u32 = 65_534;
 
 impl EngineHandle {
-    /// Facts about a file in the container.
+    /// Returns the metadata of a file in the container.
     pub async fn archive_stat(&self, name: &str, path: &str) -> Result<PathStat> {
         let entry = self.controllable(name, "read files of").await?;
         let (info, root) = place::current(&self.engine.env, &entry).await?;
         Ok(self.find_file(info, root, path).await?.2)
     }
 
-    /// A file or directory of the container as a tar stream.
+    /// Returns a file or directory of the container as a tar stream.
     pub async fn archive_get(&self, name: &str, path: &str) -> Result<(PathStat, TarStream)> {
         let entry = self.controllable(name, "copy from").await?;
         let (info, root) = place::current(&self.engine.env, &entry).await?;
@@ -79,8 +79,9 @@ impl EngineHandle {
         let (info, root) = place::current(env, &entry).await?;
         let path = path.to_owned();
         if info.state.pid == 0 {
-            // A copy into a stopped container must pass the volumes' gate checks, because data
-            // written to a volume after the final pass of its move would be lost.
+            // A copy into a stopped container must pass the same volume checks (gates) as a start.
+            // If a volume is being moved to another node, data written after the move's final pass
+            // would be lost.
             env.gates.check(&info.mounts, true)?;
         }
         let lock = (info.state.pid == 0).then_some(lock);
@@ -97,7 +98,8 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Resolves the path once: a running container may replace the file at any time.
+    /// Finds a file in the container. The path is resolved only once, because a running container
+    /// may replace the file at any time.
     async fn find_file(
         &self,
         info: Arc<ContainerInfo>,
@@ -143,8 +145,8 @@ impl EngineHandle {
     }
 }
 
-/// For a container with remapped users, `work` runs on a dedicated thread that creates files as the
-/// container's root user.
+/// Runs `work`. If the container has remapped users, `work` runs on a dedicated thread that creates
+/// files as the container's root user.
 fn as_container_root(place: &RootedPath, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let Some(map) = &place.id_map else { return work() };
     let failed = |err| write_error(&place.path, err);
@@ -178,7 +180,8 @@ fn unpack(
             (entry.uid, entry.gid) = (owner.uid, owner.gid);
         }
         if let Some(IdMap { users, groups }) = &place.id_map {
-            let unmapped = || io::Error::other("an owner is outside the ranges of `userns-remap`");
+            let unmapped =
+                || io::Error::other("a file's owner is outside the id ranges of `userns-remap`");
             (entry.uid, entry.gid) =
                 users.to_host(entry.uid).zip(groups.to_host(entry.gid)).ok_or_else(unmapped)?;
         }

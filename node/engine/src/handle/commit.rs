@@ -1,5 +1,5 @@
-//! A container's file changes, as a list, an archive or an image; and the views of layers that a
-//! builder needs.
+//! Returns a container's file changes as a list, an archive or an image. Also gives the image
+//! builder access to layers.
 
 use crate::container::lifecycle::Freeze;
 use crate::disk::{self, blocking};
@@ -114,7 +114,8 @@ impl EngineHandle {
         let thaw = async {
             drop(read.await);
             if frozen && let Err(err) = self.unpause(&id).await {
-                tracing::debug!(container_id = id, %err, "not thawed after a commit");
+                tracing::debug!(container_id = id, %err, "failed to unpause a container after a \
+                     commit");
             }
         };
         let (made, ()) = tokio::join!(self.image_store().create(new, "a commit"), thaw);
@@ -139,7 +140,7 @@ impl EngineHandle {
         }
     }
 
-    /// The images with these names, and their archive.
+    /// Returns the images with these names, and an archive that contains them.
     pub async fn image_save(
         &self,
         names: &[&str],
@@ -172,7 +173,7 @@ impl EngineHandle {
         .await
     }
 
-    /// The changes that an upper directory makes to an image.
+    /// Returns the changes that an overlayfs upper directory makes to an image.
     pub async fn changes_in(&self, upper: &Path, image: &Image) -> Result<Comparison> {
         compare(self.engine.env.lower(image).await?, upper.to_owned(), Vec::new()).await
     }

@@ -16,8 +16,8 @@ pub(super) struct EarlySignal {
 }
 
 impl EarlySignal {
-    /// Call this before the signal is sent. Returns `None` if the process handles, blocks or
-    /// ignores the signal, or has exited.
+    /// Checks whether the process would miss the signal, and must be called before the signal is
+    /// sent. Returns `None` if the process handles, blocks or ignores the signal, or has exited.
     pub(super) fn of(pid: u32, number: i32) -> Option<Self> {
         let signal = Self { pid, number };
         (!signal.is_in(&["SigCgt", "SigBlk", "SigIgn"])?).then_some(signal)

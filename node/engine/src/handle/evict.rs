@@ -48,14 +48,15 @@ impl EngineHandle {
         let sessions = self.exec_sessions(&info).await;
         let Ok(entry) = self.entry(&info.id.to_string()).await else { return };
         if let Err(err) = entry.ask(ExplainExecKill(reason)).await {
-            tracing::debug!(%err, "the clients of execs will not learn why those were killed");
+            tracing::debug!(%err, "failed to send the reason for the kill to the exec clients");
         }
         if shoal_spawn::spawn_blocking(move || kill_writers(&info, &sessions)).await.is_err() {
-            tracing::debug!("the daemon ended before an exec was killed");
+            tracing::debug!("the daemon stopped before an exec was killed");
         }
     }
 
-    /// Stops a container with its own signal and grace period, and with `reason` as its error.
+    /// Stops a container with its configured stop signal and grace period, and records `reason` as
+    /// its error.
     ///
     /// # Errors
     /// Fails if the container is not running, or does not exit.
@@ -67,7 +68,8 @@ impl EngineHandle {
         })
     }
 
-    /// Kills a container if it runs, with `reason` as its error, and empties its writable layer.
+    /// Kills a container if it is running, records `reason` as its error, and empties its writable
+    /// layer.
     ///
     /// # Errors
     /// Fails if the container does not exit, or its files can't be removed.

@@ -13,7 +13,7 @@ pub(crate) fn check_keys(filters: &Filters, known: &[&str]) -> Result<()> {
     }
 }
 
-/// The value of a filter that is true or false.
+/// Returns the value of a boolean filter.
 pub(crate) fn switch(filters: &Filters, key: &str) -> Result<Option<bool>> {
     match filters.get(key).map(|values| values.join(" ")).as_deref() {
         None => Ok(None),

@@ -1,7 +1,7 @@
 //! Keeps all containers from writing to some volumes for a bounded time.
 //!
-//! These freezes are neither recorded nor published. The containers are still reported as running,
-//! and their shims thaw them.
+//! These freezes are not recorded on disk and publish no events. The containers are still reported
+//! as running, and their shims thaw them.
 
 use crate::container::lifecycle::{GetShim, GetSteadyShim};
 use crate::handle::EngineHandle;
@@ -14,14 +14,14 @@ use tokio::time::{sleep, timeout};
 
 /// The longest wait for containers that are starting or stopping.
 const STEADY_WAIT_MAX: Duration = Duration::from_secs(120);
-/// The time allowed for one check of the containers, during which other starts wait. The pause
-/// after each check has the same length.
+/// The time allowed for one check of whether any container is starting or stopping. New starts are
+/// blocked during a check. The pause after each check has the same length.
 const STEADY_LOOK_TIME: Duration = Duration::from_millis(250);
 
 /// Why writes to a volume could not be kept frozen. The volume's containers are running again.
 #[derive(Debug, thiserror::Error)]
 pub enum FreezeError {
-    #[error("the work took longer than {limit:?}")]
+    #[error("the operation took longer than {limit:?}")]
     Overrun { limit: Duration },
     /// The container was stopped, killed or fenced, or has exited. Another attempt may succeed.
     #[error("container `{container}` did not stay frozen: {reason}")]

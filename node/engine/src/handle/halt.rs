@@ -42,7 +42,8 @@ impl EngineHandle {
         })
     }
 
-    /// Stops the containers that started before `boot`, which an earlier daemon has left running.
+    /// Stops the containers that an earlier daemon has left running, which are those that started
+    /// before `boot`.
     pub fn stop_leftovers(&self, boot: shoal_model::Timestamp) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut entries = self.engine.supervisor.send(All).await?;
@@ -70,7 +71,8 @@ impl EngineHandle {
         let others = join_all(others.map(|end| async move {
             drop(end.subscribe().wait_for(|has_ended| *has_ended).await);
         }));
-        // A fenced container is killed when its lease expires, unless the lease is renewed.
+        // Stop waiting one grace period before the container's lease expires, because a fenced
+        // container is killed at that point unless the lease is renewed.
         let lease_runs_out = async {
             while let Ok(Some(fencing)) = entry.ask(GetFencing).await {
                 let left = Duration::from_nanos(fencing.deadline_boottime_ns)
@@ -89,10 +91,11 @@ impl EngineHandle {
             () = sleep(turn.wait_max) => {}
             () = lease_runs_out => {}
         }
-        tracing::info!(container_id = %entry.id, "a container stops before its dependants, so that it keeps its grace period");
+        tracing::info!(container_id = %entry.id, "stopping a container before its dependants, so \
+             that it gets its full grace period");
     }
 
-    /// Sends the stop signal once `turn` has come.
+    /// Waits for the future `turn`, and then sends the container its stop signal.
     async fn halt(&self, entry: &Entry, wait_max: Duration, turn: BoxFuture<'_, ()>) {
         // The actor responds only after any start in progress has finished, so a starting container
         // is stopped too.
@@ -128,6 +131,6 @@ impl EngineHandle {
                 return;
             }
         }
-        tracing::error!(container_id = %entry.id, "a container did not end when it was killed");
+        tracing::error!(container_id = %entry.id, "a container did not exit when it was killed");
     }
 }

@@ -16,14 +16,14 @@ impl EngineHandle {
         self.entry(&id.to_string()).await.ok()?.address.send(WatchEnd).await.ok()?
     }
 
-    /// Must be called before a log is serialized for another process.
+    /// Suspends a log reader. This must be called before the log is serialized for another process.
     pub async fn suspend_log(&self, log: &mut Log) {
         log.reader.suspend().await;
         log.end = self.watch_end(log.container).await;
     }
 
-    /// Records all execs for the next engine, and returns the running ones. Their output must not
-    /// be read here any more.
+    /// Records all execs for the next engine, and returns the running ones. This process must not
+    /// read their output after this call.
     pub async fn release_execs(&self) -> Vec<KeptExec> {
         let mut kept = Vec::new();
         let entries = self.engine.supervisor.send(All).await.unwrap_or_default();

@@ -10,10 +10,11 @@ use shoal_model::messages::images::Needs;
 use std::collections::BTreeMap;
 
 impl EngineHandle {
-    /// Removes the unused images that `select` accepts. Returns the steps and the freed bytes.
+    /// Removes the unused images that `select` accepts. Returns what was removed, and the number of
+    /// bytes freed.
     ///
-    /// An image in use keeps the names that its containers were created with, and at least one. An
-    /// image in `needs` keeps all of its names.
+    /// An image that is in use keeps the names that its containers were created with, and always
+    /// keeps at least one name. An image listed in `needs` keeps all of its names.
     ///
     /// # Errors
     /// Fails if an image's files can't be removed, or if the engine is stopping.

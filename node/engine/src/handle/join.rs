@@ -25,7 +25,8 @@ impl EngineHandle {
             let env = &self.engine.env;
             let running = self.attached().await?;
             if let Err(err) = overlay.reconcile(&running).await {
-                // Leftovers are harmless; the containers' owners report anything missing.
+                // A failure is only logged. Leftover network state is harmless, and the containers'
+                // owners report anything that is missing.
                 tracing::error!(
                     err = chain(&err),
                     "failed to reconcile the networks of running containers"

@@ -1,4 +1,4 @@
-//! Which containers a list shows: Docker's filters.
+//! Applies Docker's filters to a list of containers.
 
 use crate::error::{EngineError, Result};
 use crate::info::ContainerInfo;
@@ -8,7 +8,7 @@ use shoal_image::ImageStore;
 use shoal_model::{Labels, Timestamp};
 use std::sync::Arc;
 
-/// The filters of a list.
+/// The filter keys that a container list accepts.
 pub const LIST_FILTER_KEYS: &[&str] = &[
     "id",
     "name",
@@ -29,7 +29,7 @@ pub const LIST_FILTER_KEYS: &[&str] = &[
     "label!",
 ];
 
-/// Applies a filter; newest first.
+/// Returns the containers that match `filter`, newest first.
 pub(crate) fn select(
     mut all: Vec<Arc<ContainerInfo>>,
     filter: &ListFilter,
@@ -184,7 +184,7 @@ fn check_value(key: &str, value: &str) -> Result<()> {
     ))
 }
 
-/// Bytes that the compiled patterns of one filter may take together: 4 MiB.
+/// The maximum combined size of the compiled patterns of one filter: 4 MiB.
 const PATTERN_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum number of escapes and character classes in the patterns of one filter. Each can
@@ -208,13 +208,15 @@ impl NamePatterns {
         let classes =
             |text: &String| text.matches(['\\', '[']).count() - text.matches("\\.").count();
         if patterns.iter().map(classes).sum::<usize>() > CLASSES_MAX {
-            return Err(invalid(&format!("more than {CLASSES_MAX} escapes and classes")));
+            return Err(invalid(&format!(
+                "the patterns contain more than {CLASSES_MAX} escapes and character classes"
+            )));
         }
         let compiled = RegexSetBuilder::new(patterns).size_limit(PATTERN_BYTES_MAX).build();
         compiled.map(Self).map_err(|err| invalid(&err))
     }
 
-    /// Whether any pattern matches, or there is none.
+    /// Returns whether any pattern matches `name`, or the set of patterns is empty.
     pub fn matches(&self, name: &str) -> bool {
         self.0.is_empty() || self.0.is_match(name)
     }

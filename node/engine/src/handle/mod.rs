@@ -238,7 +238,7 @@ impl EngineHandle {
             self.stop_entry(&entry, grace, signal, Purpose::Restart).await?;
         }
         match entry.ask(self.by(Start)).await {
-            // Another client may have started it meanwhile.
+            // Another client may have started the container in the meantime, which is not an error.
             Ok(()) | Err(EngineError::NotModified { .. }) => {}
             Err(err) => return Err(err),
         }
@@ -281,7 +281,7 @@ impl EngineHandle {
         renamed
     }
 
-    /// Waits until the condition holds.
+    /// Waits until the container meets the wait condition.
     ///
     /// # Errors
     /// An unknown container.
@@ -367,7 +367,8 @@ impl EngineHandle {
         }
     }
 
-    /// Everything about one container; by id, name, or unique prefix of an id.
+    /// Returns all information about a container, given its id, its name, or a unique prefix of its
+    /// id.
     ///
     /// # Errors
     /// An unknown container.
@@ -383,7 +384,7 @@ impl EngineHandle {
         Ok(self.entry(name).await?.id)
     }
 
-    /// Containers, newest first.
+    /// Lists containers, newest first.
     ///
     /// # Errors
     /// A bad filter.
@@ -477,7 +478,7 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Prepares an additional process.
+    /// Creates an exec, which is an additional process in a container, without starting it.
     ///
     /// # Errors
     /// When the container does not run.
@@ -493,7 +494,7 @@ impl EngineHandle {
         self.engine.supervisor.send(FindExec(exec_id.to_owned())).await?
     }
 
-    /// Starts an exec; with `detach` nothing is attached and the streams are empty.
+    /// Starts an exec. With `detach`, no client is attached and the returned streams are empty.
     ///
     /// # Errors
     /// [`EngineError::Start`] when the program can't be run.
@@ -556,7 +557,7 @@ impl EngineHandle {
         self.entry(name).await?.address.send(Renew(fencing)).await?
     }
 
-    /// Removes the containers that have ended and match (`label`, `until`).
+    /// Removes the stopped containers that match the filters (`label`, `until`).
     ///
     /// # Errors
     /// A bad filter.
@@ -580,7 +581,7 @@ impl EngineHandle {
                     pruned.removed.push(info.id.to_string());
                     pruned.reclaimed_bytes += size;
                 }
-                // Started or removed by another caller in the meantime.
+                // Skip a container that another caller has started or removed in the meantime.
                 Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
                 Err(err) => return Err(err),
             }
@@ -631,16 +632,18 @@ async fn end_of_run(entry: &Entry) {
     let before = snapshots.borrow().exits;
     let is_over =
         |now: &Snapshot| now.gone || now.exits > before || !now.info.state.status.is_running();
-    // An error means that the actor is gone, and the run with it.
+    // An error is ignored, because it means that the actor has stopped, and so the run has ended
+    // too.
     drop(snapshots.wait_for(is_over).await);
 }
 
-/// Refuses to start an ended container that `runs_once`, because the task's next container may be
-/// writing to the same volumes.
+/// Refuses to restart an exited container for which `runs_once` is true, because the task's next
+/// container may be writing to the same volumes.
 fn refuse_second_run(info: &ContainerInfo) -> Result<()> {
     if info.config.runs_once && info.state.started_at.is_some() && !info.state.status.is_active() {
         return Err(EngineError::conflict(format!(
-            "container `{}` is an ended run of a task: use `shoal svc restart` on its service",
+            "container `{}` belongs to a task and can't be started a second time: use `shoal svc \
+             restart` on its service",
             info.name
         )));
     }

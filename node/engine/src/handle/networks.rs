@@ -96,7 +96,7 @@ impl EngineHandle {
         work.await.map_err(|_| EngineError::WorkLost { what: "network removal" })?
     }
 
-    /// Tells the listeners that unused networks were removed.
+    /// Publishes the event that unused networks were pruned.
     pub async fn networks_pruned(&self) {
         self.announce(
             Event::new(EventType::Network, "prune", "", crate::clock::now()).with("reclaimed", "0"),
@@ -104,7 +104,7 @@ impl EngineHandle {
         .await;
     }
 
-    /// The local networks, by name.
+    /// Lists the local networks, sorted by name.
     ///
     /// # Errors
     /// When the engine stops.
@@ -121,7 +121,7 @@ impl EngineHandle {
         Ok(all.into_iter().map(info).collect())
     }
 
-    /// A local network by id, name or prefix of its id.
+    /// Finds a local network by its id, its name, or a prefix of its id.
     ///
     /// # Errors
     /// An ambiguous prefix.
@@ -190,7 +190,8 @@ impl EngineHandle {
         self.change_networks(name, "unlink", ChangeNetworks::Unlink(alias.to_owned())).await
     }
 
-    /// The names `/CONTAINER/ALIAS` of the containers that others link to.
+    /// Returns the id of each container that is the target of a `--link`, with the link's name
+    /// `/CONTAINER/ALIAS`.
     ///
     /// # Errors
     /// When the engine stops.
@@ -218,7 +219,7 @@ impl EngineHandle {
         self.controllable(name, action).await?.address.send(change).await?
     }
 
-    /// Running containers by the id of their network.
+    /// Returns the running containers, grouped by network id.
     async fn members(&self) -> Result<BTreeMap<String, Vec<Member>>> {
         let mut members: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for entry in self.engine.supervisor.send(All).await? {

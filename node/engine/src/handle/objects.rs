@@ -64,7 +64,7 @@ impl EngineHandle {
         &self.engine.env.options
     }
 
-    /// The store itself, for readers.
+    /// Returns the image store, for callers that only read from it.
     pub fn image_store(&self) -> &ImageStore {
         &self.engine.env.images
     }
@@ -85,7 +85,7 @@ impl EngineHandle {
         answer.map_err(|(kind, message)| EngineError::Image { kind, message })
     }
 
-    /// Sends an image to the registry of `target`. Dropping the future ends the push.
+    /// Pushes an image to the registry of `target`. Dropping the future cancels the push.
     ///
     /// # Errors
     /// Returns the registry's error, or the reason why the registry can't be reached.
@@ -272,12 +272,12 @@ impl EngineHandle {
         self.announce(image_event(image, action, name)).await;
     }
 
-    /// Every image.
+    /// Lists all images.
     pub fn image_list(&self) -> Vec<Image> {
         self.image_store().list()
     }
 
-    /// An image by name, id or unique prefix.
+    /// Finds an image by its name, its id, or a unique prefix of its id.
     ///
     /// # Errors
     /// An unknown image.
@@ -307,7 +307,7 @@ impl EngineHandle {
             .await
     }
 
-    /// A volume by name.
+    /// Finds a volume by name.
     ///
     /// # Errors
     /// An unknown volume.
@@ -315,7 +315,8 @@ impl EngineHandle {
         self.engine.env.volumes.send(GetVolume(name.to_owned())).await?.map_err(no_such_volume)
     }
 
-    /// Like [`Self::volume_inspect`], but asks the plugins about a volume that has no record here.
+    /// Like [`Self::volume_inspect`], but queries the volume plugins if the volume has no record on
+    /// this node.
     ///
     /// # Errors
     /// An unknown volume.
@@ -373,10 +374,12 @@ impl EngineHandle {
             let Ok(user) = self.inspect(&id.to_string()).await else { continue };
             if user.state.status.is_active() {
                 let fix = match user.config.owner.task() {
-                    Some(_) => "take the volume out of its service, or remove that service",
+                    Some(_) => {
+                        "remove the volume from the container's service, or remove that service"
+                    }
                     None => "stop and remove it first",
                 };
-                return format!("; container `{}` is running with it: {fix}", user.name);
+                return format!("; running container `{}` is using it: {fix}", user.name);
             }
             stopped.push(user.name.clone());
         }
@@ -389,8 +392,8 @@ impl EngineHandle {
         )
     }
 
-    /// Removes unused anonymous volumes; with filter `all=true` named ones too. Other filters:
-    /// `label`, `label!`. The volumes named in `keep` stay.
+    /// Removes unused anonymous volumes, and with the filter `all=true` also unused named volumes.
+    /// The other filters are `label` and `label!`. The volumes named in `keep` are not removed.
     ///
     /// # Errors
     /// An invalid filter. As in Docker, that includes `until`, because a volume's last use is not
@@ -434,7 +437,7 @@ impl EngineHandle {
                     pruned.removed.push(volume.name);
                     pruned.reclaimed_bytes += size;
                 }
-                // Taken into use meanwhile.
+                // Skip a volume that a container has started using in the meantime.
                 Err(EngineError::Conflict { .. }) => {}
                 Err(err) => return Err(err),
             }
@@ -471,7 +474,7 @@ fn no_such_volume(err: EngineError) -> EngineError {
     }
 }
 
-/// Events, facts.
+/// Events and system information.
 impl EngineHandle {
     /// Streams new events (with `since`, buffered ones first). A reader that falls behind gets an
     /// error, and its stream ends.
@@ -485,7 +488,7 @@ impl EngineHandle {
     /// Passes the buffered events to `tap`, and then each new event. This replaces any earlier tap.
     pub async fn tap_events(&self, tap: EventTap) {
         if self.engine.env.events.send(bus::Tap(tap)).await.is_err() {
-            tracing::debug!("a tap came after the bus had stopped");
+            tracing::debug!("failed to subscribe to events because the event bus has stopped");
         }
     }
 

@@ -6,7 +6,7 @@ use crate::handle::EngineHandle;
 use shoal_model::storage::uploaded_mount::{CopyReports, copy_name};
 
 impl EngineHandle {
-    /// The answer to [`shoal_model::storage::uploaded_mount::FindWrittenCopies`].
+    /// Handles the request [`shoal_model::storage::uploaded_mount::FindWrittenCopies`].
     pub async fn written_copies(&self, images: Vec<String>) -> CopyReports {
         let mut reports = CopyReports::new();
         for image in images {

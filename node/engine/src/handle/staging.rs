@@ -116,7 +116,8 @@ impl EngineHandle {
         self.engine.env.volume_dir.2.confirmed.send_replace(stamps);
     }
 
-    /// Makes a volume an ordinary local one, if it has this generation marker.
+    /// Turns a cluster volume into an ordinary local volume, provided that it has this generation
+    /// marker.
     ///
     /// # Errors
     /// The disk fails.
@@ -240,7 +241,7 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.confirm(&name)).await
     }
 
-    /// Undoes [`Self::volume_confirm`] for a volume that has no copies any more.
+    /// Undoes [`Self::volume_confirm`] for a volume that no longer has standby copies.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -262,7 +263,7 @@ impl EngineHandle {
         .await
     }
 
-    /// The containers that run on a volume, or are starting.
+    /// Returns the running and starting containers that use a volume.
     pub fn volume_runs(&self, name: &str) -> Vec<VolumeRun> {
         self.engine.env.gates.runs(name)
     }
@@ -324,7 +325,7 @@ fn vacate(env: &Env, name: &str) -> Result<()> {
     match env.gates.runs(name).first() {
         None => Ok(()),
         Some(run) => Err(EngineError::conflict(format!(
-            "container `{}` runs on volume `{name}`; stop it",
+            "container `{}` is using volume `{name}`; stop the container",
             run.container.short()
         ))),
     }

@@ -1,4 +1,4 @@
-//! Facts about the machine.
+//! Information about the host machine.
 
 pub(crate) mod mounts;
 pub(crate) mod processes;
@@ -9,7 +9,7 @@ use crate::error::{EngineError, Result};
 use crate::info::InterfaceStats;
 use std::fs;
 
-/// Facts that do not change while the engine runs.
+/// Host properties that do not change while the engine runs.
 #[derive(Debug, Clone)]
 pub(crate) struct HostFacts {
     pub(crate) kernel_version: String,
@@ -22,7 +22,7 @@ pub(crate) struct HostFacts {
     pub(crate) cgroup_version: u8,
 }
 
-/// Reads the facts about this machine.
+/// Reads the properties of this host.
 pub(crate) fn facts(memory_bytes: u64) -> Result<HostFacts> {
     let names = nix::sys::utsname::uname()
         .map_err(|errno| EngineError::disk("read", "/proc/sys/kernel")(errno.into()))?;
@@ -48,11 +48,11 @@ pub(crate) fn facts(memory_bytes: u64) -> Result<HostFacts> {
 }
 
 fn read(path: &str) -> String {
-    // A fact that the machine does not report is empty.
+    // A property that the host does not report is left empty.
     fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Whether packets are forwarded.
+/// Returns whether IPv4 forwarding is enabled on the host.
 pub(crate) fn forwards_ipv4() -> bool {
     read("/proc/sys/net/ipv4/ip_forward").trim() == "1"
 }

@@ -13,7 +13,7 @@ struct Mount {
     origin: Origin,
     point: PathBuf,
     is_writable: bool,
-    /// Such as `shared:1` or `master:2`.
+    /// The mount's propagation tags, such as `shared:1` or `master:2`.
     tags: String,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Whether this is `other`, or lies below it.
+    /// Returns whether this directory is `other` or lies below `other`.
     pub(crate) fn is_within(&self, other: &Self) -> bool {
         self.device == other.device && self.path.starts_with(&other.path)
     }
@@ -58,7 +58,7 @@ pub(crate) fn writable_origins(table: &[u8]) -> Vec<Origin> {
     parse(table).into_iter().filter(|mount| mount.is_writable).map(|mount| mount.origin).collect()
 }
 
-/// The origin of each of these real paths.
+/// Returns the `Origin` of each path. The paths must not contain symlinks.
 pub(crate) fn origins(paths: impl Iterator<Item = PathBuf>) -> Result<Vec<Origin>> {
     let mounts = mounts()?;
     let origin = |path: PathBuf| {
@@ -79,7 +79,7 @@ pub(crate) fn mounts_in(dir: &Path) -> Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// The mount that the real path `path` lies on.
+/// Returns the mount that contains `path`. The path must not contain symlinks.
 fn mount_of(mounts: &[Mount], path: &Path) -> Mount {
     let above = mounts.iter().filter(|mount| path.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.as_os_str().len()).cloned().unwrap_or_default()

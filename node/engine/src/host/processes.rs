@@ -14,7 +14,7 @@ const FILE_BYTES_MAX: u64 = 128 << 10;
 /// The kernel reports times in hundredths of a second.
 const TICK_MS: u64 = 10;
 
-/// One process or thread. Ids are the host's.
+/// A process or thread. Its ids are as seen from the host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Process {
     pub pid: i64,
@@ -24,7 +24,7 @@ pub struct Process {
     pub session: i64,
     /// The terminal's device number, or zero if there is no terminal.
     pub terminal: i64,
-    /// The process group that reads the terminal.
+    /// The terminal's foreground process group.
     pub foreground: i64,
     pub uid: i64,
     pub gid: i64,
@@ -40,12 +40,12 @@ pub struct Process {
     pub started: Timestamp,
     /// The program's name. The container controls both this name and the command line.
     pub name: String,
-    /// Empty for a zombie.
+    /// The command line. It is empty for a zombie process.
     pub command_line: String,
 }
 
-/// The processes in a control group and below it, by id. With `threads`, each thread is an entry.
-/// Blocks.
+/// Lists the processes in a control group and its descendants, sorted by id. With `threads`, each
+/// thread is a separate entry. This function blocks.
 pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|part| part.parse().ok()).unwrap_or(0.0);
@@ -76,7 +76,8 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     dirs.map(|entry| entry.path()).collect()
 }
 
-/// `None` if the process has ended meanwhile.
+/// Reads a process's details from its directory in /proc. Returns `None` if the process has exited
+/// in the meantime.
 fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
     let stat = read(&dir.join("stat"));
     let status = read(&dir.join("status"));

@@ -55,7 +55,7 @@ pub(crate) fn layer_bytes(host: &HostConfig) -> Result<Option<u64>> {
     Ok((bytes > 0).then_some(bytes))
 }
 
-/// Reads `512m`, `1.5G`, `10GiB`.
+/// Parses a size such as `512m`, `1.5G` or `10GiB`.
 pub(crate) fn parse_size(text: &str) -> Result<u64> {
     shoal_units::parse_size(text).ok_or_else(|| EngineError::invalid("size", format!("'{text}'")))
 }
@@ -120,7 +120,7 @@ fn mark(dir: &Path, project: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// quotactl_fd(2), for projects.
+/// Calls quotactl_fd(2) for project quotas.
 ///
 /// # Safety
 /// `data` must point to the structure that `command` takes.

@@ -21,7 +21,8 @@ pub(crate) fn ensure(data_root: &Path) -> Option<PathBuf> {
         Err(err) => {
             let path = layer.display();
             let err = chain(&err);
-            tracing::warn!(%path, err, "containers get no /.dockerenv until the next start");
+            tracing::warn!(%path, err, "containers will have no /.dockerenv until the daemon \
+                 restarts");
             None
         }
     }
@@ -39,8 +40,8 @@ fn fill(layer: &Path) -> io::Result<()> {
     or_exists(symlink("/proc/mounts", layer.join("etc/mtab")))
 }
 
-/// cAdvisor skips a container unless `image/overlay2/layerdb/mounts/ID/mount-id` names its
-/// directory in `overlay2`.
+/// Creates symlinks that imitate Docker's layer database. cAdvisor skips a container unless
+/// `image/overlay2/layerdb/mounts/ID/mount-id` names the container's directory in `overlay2`.
 fn link_layer_database(data_root: &Path) -> io::Result<()> {
     let database = data_root.join("image/overlay2/layerdb");
     fs::create_dir_all(&database)?;

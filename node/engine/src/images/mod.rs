@@ -70,8 +70,8 @@ impl Handler<By<Pull>> for ImageActor {
         By(Pull(request, progress), author): By<Pull>,
         ctx: &mut Self::Context,
     ) -> Self::Result {
-        // The message is queued immediately, so the pull still receives it: a pull stops only after
-        // this actor has answered its `PullEnded`.
+        // The message is queued immediately, so the pull actor is certain to receive it: a pull
+        // actor stops only after this actor has replied to its `PullEnded` message.
         Box::pin(self.find_pull(request, author, ctx).send(JoinPull(progress)))
     }
 }
@@ -124,7 +124,7 @@ impl Handler<PullEnded> for ImageActor {
 /// The result that one client of a pull receives.
 type PullAnswer = Result<Image, (ErrorKind, String)>;
 
-/// One pull.
+/// The actor that runs one pull.
 pub(crate) struct PullActor {
     store: ImageStore,
     runtime: tokio::runtime::Handle,

@@ -51,7 +51,7 @@ impl Layers {
     }
 }
 
-/// The account files of a root.
+/// Reads /etc/passwd and /etc/group from a root file system.
 pub(crate) fn accounts(root: &Root) -> Result<Accounts> {
     Ok(Accounts { passwd: read_text(root, "etc/passwd")?, group: read_text(root, "etc/group")? })
 }
@@ -116,7 +116,7 @@ fn mount_by_layers(layers: &Layers) -> io::Result<OwnedFd> {
         )
     };
     Errno::result(raw)?;
-    // SAFETY: plain integers.
+    // SAFETY: all arguments are plain integers.
     let raw = unsafe { libc::syscall(libc::SYS_fsmount, context.as_raw_fd(), FSMOUNT_CLOEXEC, 0) };
     owned(raw)
 }
@@ -183,7 +183,7 @@ pub(crate) fn attach(tree: &OwnedFd, point: &OwnedFd) -> io::Result<()> {
 
 fn set(context: &OwnedFd, key: &std::ffi::CStr, value: &[u8]) -> io::Result<()> {
     let value = CString::new(value)?;
-    // SAFETY: both are C strings that live through the call; the kernel copies them.
+    // SAFETY: both strings are C strings that outlive the call, and the kernel copies them.
     let raw = unsafe {
         libc::syscall(
             libc::SYS_fsconfig,
@@ -209,8 +209,8 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// Both `mount_overlay` and `mount_in_namespace` show all layers, the first on top, and mount
-    /// nothing that anybody else sees. Needs root.
+    /// Checks that both `mount_overlay` and `mount_in_namespace` show all layers, with the first on
+    /// top, and that their mounts are not visible to other processes. Needs root.
     #[test]
     fn root_layers_are_stacked_in_either_way() {
         let dir = tempfile::tempdir().unwrap();

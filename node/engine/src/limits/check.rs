@@ -166,7 +166,7 @@ fn check_cpuset(set: &str, kind: &str, noun: &str) -> Result<()> {
     )))
 }
 
-/// Reads `0-2,4`.
+/// Parses a list of ranges such as `0-2,4`.
 fn ranges(set: &str) -> Option<Vec<RangeInclusive<u32>>> {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 
 /// Microseconds of a CPU period when only the number of CPUs is given.
 const CPU_PERIOD_DEFAULT_US: i64 = 100_000;
-/// Billionths of one CPU.
+/// The number of nano-CPUs in one CPU.
 const NANO: i64 = 1_000_000_000;
 
 /// Returns the OCI resource settings, except for the device rules.

@@ -6,7 +6,8 @@ use crate::error::{EngineError, Result, chain};
 use shoal_model::ContainerId;
 use shoal_runtime::ShimHandle;
 
-/// Fields that are zero or absent keep their old value.
+/// Merges the limits in `new` into `old`. Fields that are zero or absent in `new` keep their old
+/// value.
 pub(crate) fn merge(old: &mut ResourceLimits, new: ResourceLimits) -> Result<()> {
     if new.memory_swap_bytes == 0 && (1..new.memory_bytes).contains(&old.memory_swap_bytes) {
         return Err(EngineError::conflict(

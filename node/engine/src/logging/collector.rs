@@ -1,4 +1,4 @@
-//! The options of the drivers that send to a collector.
+//! The options of the log drivers that send to a log collector.
 
 use super::formats::{Format, Packing, SyslogStyle};
 use super::link::{Address, Tls};
@@ -153,7 +153,7 @@ impl Collector {
     }
 }
 
-/// `[HOST][:PORT]`.
+/// Parses `[HOST][:PORT]`.
 fn peer(text: &str, default_port: Option<u16>) -> Option<(String, u16)> {
     let text = Some(text.trim_end_matches('/')).filter(|text| !text.contains(['/', ' ']))?;
     let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {

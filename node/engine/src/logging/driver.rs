@@ -7,7 +7,7 @@ use crate::config::LogConfig;
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::options::EngineOptions;
 
-/// The drivers, apart from `none`.
+/// The names of all log drivers except `none`.
 pub const LOG_DRIVERS: [&str; 6] = ["fluentd", "gelf", "journald", "json-file", "local", "syslog"];
 
 /// The size limit of all files of a `json-file` log together, unless `max-size` is set.

@@ -21,7 +21,7 @@ pub(super) enum Format {
 }
 
 pub(super) enum SyslogStyle {
-    /// As syslog(3) writes it.
+    /// The local format, as syslog(3) writes it.
     Local,
     Rfc3164,
     /// If `counted` is set, each message is prefixed with its length (RFC 5425).
@@ -37,7 +37,7 @@ pub(super) enum Packing {
     Zlib(Compression),
 }
 
-/// An entry without its line end.
+/// A log entry without its trailing newline.
 pub(super) struct Message<'a> {
     entry: &'a LogEntry,
     text: &'a str,
@@ -46,7 +46,8 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// `pieces` counts, for each stream, the fragments of the line that is not finished yet.
+    /// Creates the message for a log entry. `pieces` counts, for each stream, the fragments of the
+    /// line that is not finished yet.
     pub(super) fn new(entry: &'a LogEntry, pieces: &mut [u64; 2]) -> Self {
         let before = std::mem::take(&mut pieces[entry.stream as usize]);
         if entry.is_cut() {

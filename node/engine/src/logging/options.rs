@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(super) struct Options(pub(super) BTreeMap<String, String>);
 
 impl Options {
-    /// An empty value counts as unset.
+    /// Reads a string option. An empty value counts as unset.
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
         self.0.remove(key).filter(|value| !value.is_empty())
     }
@@ -25,7 +25,8 @@ impl Options {
             .ok_or_else(|| invalid(key, &format!("`{value}`: expected {expected}")))
     }
 
-    /// The index of the value in `words`.
+    /// Reads an option whose value must be one of `words`, and returns the value's index in
+    /// `words`.
     pub(super) fn choice(&mut self, key: &str, words: &[&str]) -> Result<Option<usize>> {
         self.read(key, &words.join(" or "), &|text| words.iter().position(|word| *word == text))
     }
@@ -38,7 +39,7 @@ impl Options {
         self.read(key, "a number", &|text| text.parse().ok())
     }
 
-    /// `-1` is `u64::MAX`.
+    /// Reads a size option. The value `-1` is returned as `u64::MAX`.
     pub(super) fn size(&mut self, key: &str) -> Result<Option<u64>> {
         self.read(key, "a size such as 10m", &|text| match text {
             "-1" => Some(u64::MAX),
@@ -46,7 +47,7 @@ impl Options {
         })
     }
 
-    /// Zero counts as unset.
+    /// Reads a duration option. Zero counts as unset.
     pub(super) fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
         let read = self.read(
             key,

@@ -49,7 +49,8 @@ impl Queue {
         Self { id, dir: below(QUEUES_DIR), container_dir: below("containers") }
     }
 
-    /// Continues the queues of containers that were removed under an earlier engine.
+    /// Resumes forwarding for the queues of containers that were removed while an earlier engine
+    /// was running.
     pub(crate) fn resume_orphans(data_root: &Path) {
         let entries = data_root.join(QUEUES_DIR).read_dir().into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -58,7 +59,7 @@ impl Queue {
         }
     }
 
-    /// The newest file.
+    /// Returns the path of the newest log file.
     pub(crate) fn log(&self) -> PathBuf {
         self.dir.join("json.log")
     }
@@ -88,7 +89,11 @@ impl Queue {
             if let Err(err) = &drained
                 && !std::mem::replace(&mut failing, true)
             {
-                tracing::warn!(container_id = %self.id, err = chain(err), "failed to forward a log; it waits on disk");
+                tracing::warn!(
+                    container_id = %self.id,
+                    err = chain(err),
+                    "failed to forward a log; it remains queued on disk"
+                );
             }
             match drained {
                 Ok(()) if ended.changed().await.is_ok() => {}
@@ -109,7 +114,8 @@ impl Queue {
         }
     }
 
-    /// Sends from the recorded position until the container has ended and nothing is left.
+    /// Sends log entries from the recorded position until the container has ended and no entry is
+    /// left.
     async fn drain(
         &self,
         ended: &mut watch::Receiver<bool>,
@@ -194,7 +200,8 @@ impl Queue {
                 tracing::debug!(container_id = %self.id, %err, "failed to record how far a log was sent");
             }
             if cursor.was_overtaken() {
-                tracing::warn!(container_id = %self.id, "log lines may have been rotated away unsent: raise cache-max-size");
+                tracing::warn!(container_id = %self.id, "log lines may have been lost to rotation \
+                     before they were sent: raise cache-max-size");
             }
         }
         let entries = cursor.read()?;

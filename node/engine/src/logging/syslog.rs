@@ -25,7 +25,8 @@ pub struct SyslogMessage<'a> {
 }
 
 impl SyslogServer {
-    /// `None` unless `address` has the form of the option `syslog-address`.
+    /// Parses a server address. Returns `None` unless `address` has the form of the option
+    /// `syslog-address`.
     pub fn at(address: &str) -> Option<Self> {
         let mut options = Options([("syslog-address".to_owned(), address.to_owned())].into());
         let collector = Collector::syslog(&mut options).ok().filter(|_| !address.is_empty())?;

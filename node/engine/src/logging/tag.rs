@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const NAME: &str = "tag";
 /// The maximum size in bytes of the template, and of a `printf` format.
 const TEXT_BYTES_MAX: usize = 2 << 10;
-/// Bytes of the tag.
+/// The maximum size in bytes of the rendered tag.
 const TAG_BYTES_MAX: usize = 64 << 10;
 /// The maximum total number of iterations of all `range` actions.
 const ROUNDS_MAX: u64 = 1_000;
@@ -70,7 +70,7 @@ fn calls_template(list: &ListNode) -> bool {
 }
 
 fn call(function: &str, args: &[Value], spent: &AtomicUsize) -> gotmpl::Result<Value> {
-    let too_large = || TemplateError::Exec(format!("`{function}` is given too much text"));
+    let too_large = || TemplateError::Exec(format!("the input to `{function}` is too large"));
     let paid = |value: &Value| {
         let text = value.to_string();
         let bytes = size_of::<Value>() + text.len();

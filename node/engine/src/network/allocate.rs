@@ -71,7 +71,7 @@ impl Wiring<'_> {
 
     fn dns_names(&self, end: &Endpoint) -> Vec<String> {
         let mut names = Vec::new();
-        // In overlay networks the managers give a task its DNS names, so it gets none here.
+        // A task gets no DNS names here for an overlay network, because the managers assign them.
         let is_named = end.driver == Driver::Overlay && !self.config.endpoints.is_empty();
         if end.network == DEFAULT_NETWORK || is_named {
             return names;
@@ -115,7 +115,8 @@ impl Wiring<'_> {
         })
     }
 
-    /// `None` if the daemon runs without a default bridge.
+    /// Allocates an endpoint in a local network. Returns `None` if the request is for the default
+    /// bridge and the daemon runs without one.
     fn in_local(&self, lease: &Lease, request: NetworkRequest) -> Result<Option<Endpoint>> {
         let mut catalogue = self.networks.catalogue();
         let Some(network) = catalogue.requested(&request).filter(|network| !network.config_only)
@@ -132,7 +133,8 @@ impl Wiring<'_> {
         });
         if lease.endpoints.iter().any(|end| end.interface == interface) {
             return Err(EngineError::conflict(format!(
-                "error renaming interface to `{interface}`: file exists: container {} has one of that name",
+                "error renaming interface to `{interface}`: file exists: container {} already has \
+                 an interface with that name",
                 self.name
             )));
         }

@@ -43,12 +43,12 @@ enum Owner {
     /// This daemon owns the bridge, and may still have to create it.
     Us,
     User,
-    /// A vacant `docker0`.
+    /// The bridge is an existing `docker0` that no daemon is using.
     Nobody,
 }
 
 impl BridgeRecord {
-    /// The bridge's address in a family.
+    /// Returns the bridge's IPv6 address, or its IPv4 address if `ipv6` is false.
     fn address(&self, ipv6: bool) -> Option<IpNet> {
         if ipv6 { self.ipv6 } else { self.ipv4 }
     }
@@ -86,7 +86,8 @@ impl Networks {
             check_neighbours(&bridge, &self.catalogue())?;
             self.catalogue().insert(Arc::new(bridge));
         }
-        // The daemon must start even on a full disk, or it could not be used to free space.
+        // The record is written only if it has changed, because the daemon must start even on a
+        // full disk. Otherwise it could not be used to free space.
         if known.as_ref() != Some(&record) {
             disk::write_record(&path, &record, Durability::Synced)?;
         }
@@ -116,7 +117,8 @@ impl Networks {
             if ipv6 && !wants_ipv6 && kept.is_none() {
                 continue;
             }
-            // Another daemon may have taken the subnet while this one had no bridge.
+            // Reuse the previous subnet only if the bridge still has it or it is free, because
+            // another daemon may have taken it while this daemon had no bridge.
             let last = last.filter(|last| {
                 present.contains(last) || !free.used.iter().any(|used| overlap(used, last))
             });
@@ -279,7 +281,7 @@ impl Networks {
     }
 }
 
-/// The pool of a bridge with that address.
+/// Returns the address pool of a bridge that has this address.
 fn around(address: IpNet) -> Pool {
     Pool { gateway: Some(address.addr()), ..Pool::of(address.trunc()) }
 }

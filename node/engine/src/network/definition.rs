@@ -19,7 +19,8 @@ pub struct NetworkCreate {
     pub ipv6: Option<bool>,
 }
 
-/// The network, and a warning for the user.
+/// Validates the request and builds the network's definition. Returns the network, and a warning
+/// for the user.
 pub(super) fn define(
     request: NetworkCreate,
     options: &NetworkOptions,
@@ -125,7 +126,7 @@ pub(super) fn check_pool(pool: &Pool) -> Result<()> {
     if subnet.addr().is_loopback() || subnet.addr().is_multicast() {
         return invalid(
             format!("subnet {subnet}"),
-            "containers can't have such addresses".to_owned(),
+            "containers can't use loopback or multicast addresses".to_owned(),
         );
     }
     Ok(())
@@ -173,7 +174,7 @@ pub(super) fn check_neighbours(network: &Network, known: &Catalogue) -> Result<(
         if network.pools[..place].iter().any(|other| overlap(&other.subnet, &pool.subnet)) {
             return Err(EngineError::invalid(
                 format!("subnet {}", pool.subnet),
-                "it overlaps with another of this network",
+                "it overlaps with another subnet of this network",
             ));
         }
     }

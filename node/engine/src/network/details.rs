@@ -12,6 +12,6 @@ pub struct NetworkInfo {
     pub network: Arc<Network>,
     /// The address usage of each of the network's pools, in their order.
     pub usage: Vec<PoolUsage>,
-    /// Running containers in it: id, name, endpoint.
+    /// The running containers in the network, each as its id, its name and its endpoint.
     pub containers: Vec<(ContainerId, String, Endpoint)>,
 }

@@ -1,4 +1,4 @@
-//! The three files of /etc that a container gets from the engine: hostname, hosts, resolv.conf.
+//! The three files that the engine provides in a container's /etc: hostname, hosts and resolv.conf.
 
 use crate::config::ContainerConfig;
 use shoal_image::sha256;
@@ -97,12 +97,12 @@ fn directives<'a>(text: &'a str, keywords: &[&str]) -> Vec<Vec<&'a str>> {
     found
 }
 
-/// The servers of a resolv.conf.
+/// Returns the name servers that a resolv.conf lists.
 pub(crate) fn nameservers(text: &str) -> Vec<IpAddr> {
     directives(text, &["nameserver"]).iter().filter_map(|values| values[0].parse().ok()).collect()
 }
 
-/// The user's search domains and options, else the host's.
+/// Returns the search domains and options that the user has set, falling back to those of the host.
 fn search_and_options(chosen: &DnsOptions, host: &str) -> (Vec<String>, Vec<String>) {
     let owned = |words: Vec<&str>| words.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let search = match chosen.search.as_slice() {
@@ -119,7 +119,8 @@ fn search_and_options(chosen: &DnsOptions, host: &str) -> (Vec<String>, Vec<Stri
     (search, options)
 }
 
-/// `NAME:ADDRESS` or `NAME=ADDRESS`; the address may have colons.
+/// Splits an extra host entry of the form `NAME:ADDRESS` or `NAME=ADDRESS`. The address may contain
+/// colons.
 pub(crate) fn split_extra_host(entry: &str) -> Option<(&str, &str)> {
     let (name, address) = match entry.split_once('=') {
         Some(pair) => pair,
@@ -138,7 +139,8 @@ pub(crate) enum Reach {
     DualStack,
 }
 
-/// Content of /etc/resolv.conf: the host's, unless the user says otherwise.
+/// Returns the content of a container's /etc/resolv.conf. It has the host's settings, unless the
+/// user has overridden them.
 pub(crate) fn resolv_conf(chosen: &DnsOptions, host: &str, reach: Reach) -> String {
     let reachable = |address: &String| {
         let bare = address.split('%').next().unwrap_or(address);

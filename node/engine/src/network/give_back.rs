@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
-/// Timeout for the managers' answer; the caller may try several of them in turn.
+/// The timeout for a response from the managers. A request may be tried on several managers in
+/// turn.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The initial retry delay. It doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -98,7 +99,8 @@ impl Returns {
         }
     }
 
-    /// The node has left its cluster, so addresses no longer need to be returned.
+    /// Discards all pending releases. This is for a node that has left its cluster, and so need not
+    /// return any addresses.
     pub(crate) async fn clear(&self) -> Result<()> {
         let mut pending = self.pending.lock().await;
         pending.containers.clear();
@@ -155,7 +157,8 @@ impl Returns {
             Ok(Ok(())) => true,
             Ok(Err(err)) if err.code == ErrorCode::NotFound => true,
             Ok(Err(err)) => {
-                tracing::warn!(container_id = %container, %err, "addresses have not been released yet");
+                tracing::warn!(container_id = %container, %err, "failed to release a container's \
+                     addresses; will retry");
                 false
             }
             Err(_) => {
@@ -167,7 +170,10 @@ impl Returns {
         pending.in_flight = None;
         let changed = done && pending.containers.remove(&container);
         if changed && let Err(err) = self.write(&pending).await {
-            tracing::warn!(err = chain(&err), "the record of addresses to release is out of date");
+            tracing::warn!(
+                err = chain(&err),
+                "failed to update the record of addresses to release"
+            );
         }
         drop(pending);
         self.answered.notify_waiters();
@@ -183,7 +189,7 @@ mod tests {
     use shoal_model::rpc::RpcError;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    /// Managers that can't be reached at first.
+    /// Fake managers that are unreachable for the first few calls.
     #[derive(Default)]
     struct Managers {
         calls: AtomicU32,
@@ -250,7 +256,7 @@ mod tests {
         while returns.pending.lock().await.in_flight.is_none() {
             tokio::task::yield_now().await;
         }
-        // Another container is not held up.
+        // The release in flight must not delay the cancellation for a different container.
         returns.cancel(id(2)).await.unwrap();
         let starting = shoal_spawn::spawn({
             let returns = Arc::clone(&returns);

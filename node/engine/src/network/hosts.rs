@@ -20,7 +20,7 @@ const LOCALHOST_IPV6: &str = "::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\
                               ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
 
 impl Wiring<'_> {
-    /// Content of /etc/hosts at a start.
+    /// Returns the content of /etc/hosts for a starting container.
     pub(crate) fn hosts(&self, lease: &Lease) -> Result<String> {
         let of_host = (self.config.host.network_mode == NetworkMode::Host)
             .then(|| std::fs::read_to_string("/etc/hosts").ok())
@@ -90,7 +90,7 @@ impl Wiring<'_> {
         !self.networks.options.ipv6 && lease.local().any(|end| end.ipv6.is_some())
     }
 
-    /// Settings of the resolver in netd.
+    /// Returns the settings for netd's DNS resolver.
     pub(super) fn dns(&self) -> DnsOptions {
         etc_files::resolver_options(
             &self.chosen_dns(),
@@ -111,7 +111,7 @@ impl Wiring<'_> {
             .is_some_and(|value| value == "1")
     }
 
-    /// The container's settings, else the daemon's.
+    /// Returns the container's DNS settings, falling back to those of the daemon.
     fn chosen_dns(&self) -> DnsOptions {
         fn or<T: Clone>(own: &[T], daemons: &[T]) -> Vec<T> {
             if own.is_empty() { daemons } else { own }.to_vec()
@@ -155,7 +155,8 @@ impl Lease {
     }
 }
 
-/// The data that container `parent` gets by linking to `child` as `alias`.
+/// Returns the host names, addresses and environment variables that the container `parent` gets
+/// from its `--link` to `child` as `alias`.
 pub(crate) fn linked(parent: &str, alias: &str, child: &ContainerInfo) -> Linked {
     let on_default = child.network.endpoints.iter().filter(|end| end.network == DEFAULT_NETWORK);
     let addresses: Vec<_> = on_default.flat_map(Endpoint::addresses).collect();

@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// Acquired when a container starts, and released when it exits.
+/// The network resources of a container. They are acquired when the container starts, and released
+/// when it exits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Lease {
@@ -20,7 +21,7 @@ pub(crate) struct Lease {
     /// Whether this node has requested addresses from the managers, and so has to release them.
     pub(crate) asked: bool,
     pub(crate) ports: Vec<PublishedPort>,
-    /// The namespace that was made for the container.
+    /// The path of the network namespace that was created for the container.
     pub(crate) netns: Option<PathBuf>,
     pub(crate) links: Vec<Linked>,
 }
@@ -49,7 +50,7 @@ impl Lease {
         self.endpoints.iter().filter(|end| end.driver == Driver::Overlay)
     }
 
-    /// The endpoints in networks that `other` is not in.
+    /// Returns this lease's endpoints in the networks in which `other` has no endpoint.
     pub(crate) fn beyond(&self, other: &Self) -> Vec<&Endpoint> {
         self.endpoints
             .iter()
@@ -69,7 +70,8 @@ impl Lease {
         all
     }
 
-    /// The endpoint that provides a family's default route.
+    /// Returns the endpoint that provides the default route for IPv6, or for IPv4 if `ipv6` is
+    /// false.
     pub(super) fn way_out(&self, ipv6: bool) -> Option<&Endpoint> {
         self.ranked().into_iter().find(|end| {
             end.net(ipv6).is_some()
@@ -86,7 +88,8 @@ impl Lease {
 }
 
 impl Endpoint {
-    /// The endpoint's address in a family, with the prefix.
+    /// Returns the endpoint's IPv6 address with its prefix length, or the IPv4 address if `ipv6` is
+    /// false.
     pub(super) fn net(&self, ipv6: bool) -> Option<IpNet> {
         if ipv6 {
             IpNet::new(self.ipv6?.into(), self.ipv6_prefix_len).ok()
@@ -112,7 +115,8 @@ impl Endpoint {
             && self.request.link_local.is_empty()
     }
 
-    /// For an overlay: the endpoint as the managers assigned it, and its interface number.
+    /// Returns an overlay endpoint in the form in which the managers assigned it, and its interface
+    /// number.
     pub(super) fn in_cluster(&self) -> Option<(ClusterEndpoint, u16)> {
         let given = ClusterEndpoint {
             network_id: self.network_id.parse().ok()?,

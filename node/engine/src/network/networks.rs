@@ -38,14 +38,16 @@ pub(crate) struct Networks {
     pub(super) netns_dir: PathBuf,
     pub(super) resolv_conf: PathBuf,
     pub(super) host_has_ipv6: bool,
-    /// Held while a network is created or removed. It owns the loop that checks the packet filter.
+    /// The lock that is held while a network is created or removed. It also owns the task that
+    /// checks the packet filter.
     pub(super) changing: tokio::sync::Mutex<tokio::task::JoinSet<()>>,
     catalogue: Mutex<Catalogue>,
     ports: Mutex<HostPorts>,
 }
 
 impl Networks {
-    /// Must be called within a tokio runtime. No network exists until `restore` has been called.
+    /// Creates the set of local networks, which is empty until `restore` has been called. This must
+    /// be called within a tokio runtime.
     pub(crate) fn open(options: &EngineOptions) -> Result<Self> {
         let own = &options.network;
         let policy = HostPolicy {
@@ -100,7 +102,7 @@ impl Networks {
         self.catalogue().linked.range(first..=last).map(|(_, parent)| *parent).collect()
     }
 
-    /// Returns the network, and a warning for the user.
+    /// Creates a network. Returns the network, and a warning for the user.
     pub(crate) async fn create(&self, request: NetworkCreate) -> Result<(Arc<Network>, String)> {
         let _changing = self.changing.lock().await;
         let turn = Turn::take().await;
@@ -232,7 +234,7 @@ impl Networks {
             tracing::warn!(
                 network_id = network.id,
                 err = chain(&err),
-                "a link remains until the next start"
+                "failed to remove a network interface; it remains until the daemon restarts"
             );
         }
     }
@@ -241,7 +243,7 @@ impl Networks {
         if let Err(err) = self.local.sweep_abandoned(turn).await {
             tracing::warn!(
                 err = chain(&err),
-                "failed to remove the bridge of a daemon that is gone"
+                "failed to remove a bridge left behind by another daemon"
             );
         }
         let routed = self

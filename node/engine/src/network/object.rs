@@ -1,4 +1,4 @@
-//! A local network as it is stored, and what its options mean.
+//! The stored form of a local network, and the interpretation of its options.
 
 use crate::config::driver::Driver;
 use crate::config::network_options::BRIDGE_MTU_DEFAULT;
@@ -44,7 +44,7 @@ pub struct Pool {
     /// The range within the subnet from which addresses are allocated.
     pub range: Option<IpNet>,
     pub gateway: Option<IpAddr>,
-    /// Addresses that no container gets, by name.
+    /// Auxiliary addresses by name. They are never allocated to containers.
     pub auxiliary: BTreeMap<String, IpAddr>,
 }
 
@@ -97,7 +97,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `bridge`, `host` or `none`.
+    /// Returns whether this is one of the predefined networks `bridge`, `host` and `none`.
     pub fn is_predefined(&self) -> bool {
         matches!(self.name.as_str(), DEFAULT_NETWORK | "host" | "none")
     }

@@ -53,7 +53,8 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// Reads which addresses are still to be given back.
+    /// Creates the overlay state, and loads the addresses that still have to be returned to the
+    /// managers.
     pub(crate) fn open(options: &EngineOptions) -> Result<Self> {
         let slot = if options.overlay_expected { Slot::Expected } else { Slot::Absent };
         Ok(Self {
@@ -100,7 +101,7 @@ impl Overlay {
         self.slot.send_replace(Slot::Refused(reason));
     }
 
-    /// The overlay, if it is there now.
+    /// Returns the overlay if it is currently available, without waiting.
     pub(crate) fn now(&self) -> Option<Joined> {
         match &*self.slot.borrow() {
             Slot::Ready(joined) => Some(joined.clone()),
@@ -147,7 +148,7 @@ impl Overlay {
         }
     }
 
-    /// Asks the managers for the container's addresses.
+    /// Requests the container's addresses from the managers.
     pub(crate) async fn ask(
         &self,
         joined: &Joined,
@@ -181,8 +182,8 @@ impl Overlay {
 
 async fn detach(joined: &Joined, container: ContainerId) {
     if let Err(err) = joined.handle.detach(container).await {
-        // The interfaces vanish with the namespace, and the daemon cleans up the rest at its next
-        // start.
+        // A failure is only logged, because the interfaces are removed together with the namespace,
+        // and the daemon cleans up the rest at its next start.
         tracing::warn!(container_id = %container, err = chain(&err), "a container did not leave its networks cleanly");
     }
 }
@@ -207,8 +208,8 @@ fn overlay_error(err: &OverlayError) -> EngineError {
     if let OverlayError::NoNetwork { network_id, .. } | OverlayError::NoLease { network_id, .. } =
         err
     {
-        // This error is temporary: the managers know the network and the lease, and their state is
-        // on its way to this node.
+        // This error is temporary: the managers already have the network and the lease, and this
+        // node has not received that state yet.
         return EngineError::Attach {
             name: network_id.to_string(),
             kind: ErrorKind::Unavailable,

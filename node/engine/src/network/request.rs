@@ -29,7 +29,7 @@ impl ContainerConfig {
         all.filter(|_| !self.network_disabled).collect()
     }
 
-    /// `host` or `none`, if the container is in one of them.
+    /// Returns `host` or `none` if the container is in one of these two networks.
     pub fn sole_network(&self) -> Option<&'static str> {
         match self.host.network_mode {
             NetworkMode::Host => Some("host"),
@@ -193,7 +193,8 @@ fn local_objection(network: &Network, request: &NetworkRequest) -> Option<String
     let mut fixed = request.ipv4.map(IpAddr::V4).into_iter().chain(request.ipv6.map(IpAddr::V6));
     Some(if matches!(network.driver, Driver::Host | Driver::Null) {
         format!(
-            "cannot connect container to {0} network: it must be created with `--network {0}`, and no other",
+            "cannot connect container to {0} network: the container must be created with \
+             `--network {0}` as its only network",
             network.name
         )
     } else if let Some(reason) = predefined_objection(request).filter(|_| network.is_predefined()) {

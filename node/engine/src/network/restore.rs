@@ -53,11 +53,12 @@ impl Networks {
             .map_err(failed("reconcile the local networks"))?;
         for network in &all {
             match self.ensure_link(network).await {
-                // Creating the link is tried again when a container joins the network.
+                // A failure is only logged, because creating the interface is retried when a
+                // container joins the network.
                 Err(err) if !network.is_predefined() => tracing::warn!(
                     network_id = network.id,
                     err = chain(&err),
-                    "a network has no link"
+                    "failed to create a network's interface"
                 ),
                 other => other?,
             }
@@ -68,7 +69,7 @@ impl Networks {
             wiring.log_failure(wiring.announce_again(lease).await);
         }
         if let Err(err) = self.netd.restore(needs).await {
-            tracing::error!(err = chain(&err), "containers may lack their resolvers");
+            tracing::error!(err = chain(&err), "failed to restore the containers' DNS resolvers");
         }
         let held: BTreeSet<_> =
             running.iter().filter_map(|(_, lease)| lease.netns.as_ref()).collect();
@@ -127,7 +128,10 @@ impl Networks {
             // only the spare copy exists and no container uses the network, the network is not
             // restored.
             if !path.exists() && !used.contains(id.as_str()) {
-                tracing::warn!(network_id = id, "a network's record is gone; forgetting it");
+                tracing::warn!(
+                    network_id = id,
+                    "a network's record is missing; not restoring the network"
+                );
                 disk::remove_spare(&path)?;
                 continue;
             }
@@ -162,7 +166,7 @@ async fn keep_filter(local: LocalNet, _presence: Presence) {
         match &checked {
             Ok(differences) if !differences.is_empty() => tracing::warn!(
                 ?differences,
-                "the packet filter was changed by somebody else, and is restored"
+                "the packet filter was changed by another program, and has been restored"
             ),
             Err(err) if !failing => {
                 tracing::error!(err = chain(err), "failed to check the packet filter")
@@ -185,7 +189,7 @@ async fn follow_firewall(firewall: FirewallController) {
             return;
         };
         if let Some(err) = followed.as_ref().err().filter(|_| !failing) {
-            tracing::error!(err = chain(err), "failed to follow the host's firewall");
+            tracing::error!(err = chain(err), "failed to sync with the host's firewall");
         }
         failing = followed.is_err();
     }

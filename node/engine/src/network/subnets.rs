@@ -62,7 +62,7 @@ pub(super) fn overlap(one: &IpNet, other: &IpNet) -> bool {
     one.contains(&other.network()) || other.contains(&one.network())
 }
 
-/// Every address of a network, from the lowest.
+/// Returns every address of a subnet, in ascending order.
 pub(super) fn addresses(net: IpNet) -> impl Iterator<Item = IpAddr> {
     std::iter::successors(Some(net.network()), move |last| {
         after(*last).filter(|next| net.contains(next))
@@ -83,7 +83,7 @@ pub(super) fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// The host's addresses, each with its link.
+/// Returns the host's addresses, each with the name of its interface.
 pub(super) fn host_addresses() -> Result<Vec<(String, IpNet)>> {
     let all = nix::ifaddrs::getifaddrs().map_err(|errno| EngineError::Network {
         action: "list the host's addresses",

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// One container, as its networks see it.
+/// The view of one container that the networking code works with.
 #[derive(Clone, Copy)]
 pub(crate) struct Wiring<'a> {
     pub(crate) networks: &'a Networks,
@@ -63,14 +63,19 @@ impl Wiring<'_> {
                 });
             }
             Err(err) => {
-                tracing::warn!(container_id = %self.id, err = chain(&err), "published ports don't answer over IPv6")
+                tracing::warn!(
+                    container_id = %self.id,
+                    err = chain(&err),
+                    "published ports are not reachable over IPv6"
+                )
             }
             Ok(()) => {}
         }
         Ok(())
     }
 
-    /// Notes whether the kernel may differ from the recorded lease, for [`Self::undo_interrupted`].
+    /// Creates or removes the marker file that shows that the kernel's state may differ from the
+    /// recorded lease. [`Self::undo_interrupted`] reads the marker.
     pub(crate) fn set_changing(&self, changing: bool) {
         let note = self.change_note();
         let set = if changing { std::fs::write(&note, []) } else { std::fs::remove_file(&note) };
@@ -288,7 +293,8 @@ impl Wiring<'_> {
         Ok(())
     }
 
-    /// Moves the default routes. The overlay adds its own afterwards.
+    /// Moves the default routes from the interfaces that `old` uses for them to those of `new`. A
+    /// default route through an overlay network is added later, by the overlay.
     async fn route(
         &self,
         netns: &Path,
@@ -332,8 +338,9 @@ impl Wiring<'_> {
             .address
             .is_some_and(|address| self.networks.catalogue().misleading.remove(&address));
         match self.networks.local.attach(netns, &spec).await {
-            // The bridge has been removed, or the parent interface appeared only after the daemon
-            // started.
+            // The parent interface is missing, so ensure that it exists before retrying. The bridge
+            // may have been removed, or the parent interface may have appeared only after the
+            // daemon started.
             Err(LocalNetError::NoLink { name }) if name == spec.parent => {
                 self.networks.ensure_link(&network).await?
             }

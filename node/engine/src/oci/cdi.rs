@@ -95,11 +95,12 @@ struct HookEdit {
     path: String,
     args: Vec<Text>,
     env: Vec<Text>,
-    /// Seconds.
+    /// The timeout in seconds.
     timeout: Option<i64>,
 }
 
-/// Any scalar as it was written: in YAML, `name: 0` means the name "0".
+/// Any scalar, read as the text that was written. For example, the YAML `name: 0` means the name
+/// "0".
 #[derive(Default, Deserialize)]
 #[serde(from = "Value")]
 struct Text(String);
@@ -125,7 +126,7 @@ impl From<Value> for Text {
     }
 }
 
-/// Resolves the requests.
+/// Resolves the device requests, and returns the edits that they make to the container.
 pub(crate) fn edits(requests: &[DeviceRequest], dirs: &[&Path]) -> Result<Edits> {
     let mut edits = Edits::default();
     if requests.is_empty() {
@@ -191,7 +192,8 @@ impl Registry {
         EngineError::bad_setting(format!("{message} ({})", self.searched))
     }
 
-    /// `--gpus` means the devices of the class `gpu`.
+    /// Returns the names of the CDI devices that a request selects. `--gpus` selects devices of the
+    /// class `gpu`.
     fn select(&self, request: &DeviceRequest) -> Result<Vec<String>> {
         let DeviceRequest { driver, count, device_ids, capabilities, .. } = request;
         if driver == "cdi" {

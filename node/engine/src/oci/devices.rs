@@ -68,7 +68,7 @@ fn is_access(text: &str) -> bool {
     (1..=3).contains(&text.len()) && text.chars().all(|c| matches!(c, 'r' | 'w' | 'm'))
 }
 
-/// Reads `--device-cgroup-rule`.
+/// Parses the values of `--device-cgroup-rule`.
 pub(crate) fn cgroup_rules(host: &HostConfig) -> Result<Vec<LinuxDeviceCgroup>> {
     let mut rules = Vec::new();
     for text in &host.device_cgroup_rules {
@@ -126,7 +126,8 @@ fn host_devices(dir: &Path, depth: usize, nodes: &mut Vec<LinuxDevice>) {
     }
 }
 
-/// The device, or all devices in a directory such as `/dev/dri`.
+/// Returns the device that a mapping names, or all devices in it if it names a directory such as
+/// `/dev/dri`.
 fn mapped(mapping: &DeviceMapping) -> Result<Vec<LinuxDevice>> {
     let source = Path::new(&mapping.host_path);
     let target =

@@ -23,7 +23,7 @@ use shoal_runtime::{capabilities, spec as base};
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-/// The value that `docker exec` and `docker run` give programs on a terminal.
+/// The `TERM` variable that `docker exec` and `docker run` set for programs that have a terminal.
 const TERM: &str = "TERM=xterm";
 
 /// Which network namespace the container is in.
@@ -126,7 +126,8 @@ fn sysctls(config: &ContainerConfig) -> HashMap<String, String> {
     defaults.chain(own).collect()
 }
 
-/// The process of an exec: the container's, with another command line.
+/// Builds the process spec for an exec. It is based on the container's process, with a different
+/// command line.
 pub(crate) fn exec_process(
     config: &ContainerConfig,
     exec: &crate::requests::ExecConfig,
@@ -265,7 +266,8 @@ fn capability_set(config: &ContainerConfig) -> Result<Vec<Capability>> {
     Ok(set)
 }
 
-/// Whether the list contains `ALL`, and its other entries.
+/// Parses a list of capability names. Returns whether the list contains `ALL`, and the other
+/// capabilities in it.
 fn capability_list(field: &str, names: &[String]) -> Result<(bool, Vec<Capability>)> {
     let mut all = false;
     let mut named = Vec::new();

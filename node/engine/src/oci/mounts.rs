@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 
-/// `/proc`, `/sys`, `/dev`, and what is below them.
+/// Returns the system mounts: `/proc`, `/sys`, `/dev`, and the mounts below them.
 pub(crate) fn system(
     host: &HostConfig,
     security: &Security<'_>,
@@ -63,7 +63,8 @@ pub(crate) fn add_own(
     }
 }
 
-/// The runtime mounts from outside the user namespace, so `gid=5` must name the host's id.
+/// Translates a `uid=` or `gid=` mount option to the host's id. The runtime mounts from outside the
+/// user namespace, so an option such as `gid=5` must name the host's id.
 fn shifted_owner(option: &str, map: &IdMap) -> Option<String> {
     let (key, id) = option.split_once('=')?;
     let ranges = match key {

@@ -41,7 +41,8 @@ fn subordinate_ids(mut owner: &str, accounts: &str, table: &str) -> Result<IdRan
     let ranges: Vec<_> =
         rows(&text).filter(|row| names.contains(&row.0)).map(|row| row.1).collect();
     if ranges.is_empty() || ranges.iter().any(|(first, _)| *first == 0) {
-        let reason = format!("`{table}` must have ranges for `{owner}`, and none with id 0");
+        let reason =
+            format!("`{table}` must have ranges for `{owner}`, and no range may include id 0");
         return Err(EngineError::invalid("userns-remap", reason));
     }
     Ok(IdRanges(ranges))
@@ -84,7 +85,8 @@ pub(crate) async fn own_network(host: &HostConfig, path: &Path) -> Result<()> {
     pinned.map_err(|err| EngineError::Network { action: "remap users", reason: chain(&err) })
 }
 
-/// A new network namespace that belongs to a new user namespace with these ids. Blocks.
+/// Creates a network namespace that is owned by a new user namespace with this id mapping. This
+/// function blocks.
 ///
 /// A multi-threaded process can't create a user namespace, so a child process creates it and then
 /// just waits to be killed.

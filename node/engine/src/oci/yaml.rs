@@ -59,7 +59,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, YamlError> {
     Ok(Value::Null)
 }
 
-/// A scalar as text: `name: 0` means the name "0".
+/// Returns a scalar as text, so that `name: 0` means the name "0".
 pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

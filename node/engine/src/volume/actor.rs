@@ -13,10 +13,10 @@ use shoal_model::ContainerId;
 use shoal_model::volume::sharing::is_local_driver;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Marks anonymous volumes for clients.
+/// The label by which clients recognise anonymous volumes.
 pub(super) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// Volumes and who uses them.
+/// The actor that tracks the volumes and the containers that use them.
 #[derive(Debug)]
 pub(crate) struct VolumeActor {
     pub(super) dir: VolumeDir,
@@ -115,11 +115,12 @@ fn check(name: &str, request: &VolumeRequest) -> Result<()> {
     if !name.is_empty() {
         check_volume_name(name)?;
     }
-    // A plugin checks its own options.
+    // Only the local driver's options are validated here, because a plugin validates its own
+    // options.
     if is_local_driver(&request.driver) { super::options::check(&request.options) } else { Ok(()) }
 }
 
-/// A volume by name.
+/// Looks up a volume by name.
 pub(crate) struct GetVolume(pub(crate) String);
 message!(GetVolume => Result<VolumeInfo>);
 
@@ -131,7 +132,7 @@ impl Handler<GetVolume> for VolumeActor {
     }
 }
 
-/// All volumes by name.
+/// Lists all volumes, sorted by name.
 pub(crate) struct ListVolumes;
 message!(ListVolumes => Vec<VolumeInfo>);
 
@@ -164,7 +165,7 @@ impl Handler<UseVolumes> for VolumeActor {
     }
 }
 
-/// A container is gone.
+/// Records that a container is gone, and no longer uses any volume.
 pub(crate) struct UnuseVolumes(pub(crate) ContainerId);
 message!(UnuseVolumes => ());
 

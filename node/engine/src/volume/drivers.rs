@@ -1,4 +1,4 @@
-//! Makes, finds, mounts and removes the volumes of any driver.
+//! Creates, finds, mounts and removes the volumes of any driver.
 //!
 //! A plugin's volume has an ordinary record here. While it is in use, the plugin's mount is bound
 //! to its directory.
@@ -58,7 +58,7 @@ impl Drivers {
         self.volumes.send(By(wanted, author)).await?
     }
 
-    /// A volume that has a record here, or that a plugin has.
+    /// Finds a volume, either among this node's records or in a plugin.
     pub(crate) async fn find(&self, name: &str) -> Result<VolumeInfo> {
         let missing = match self.volumes.send(GetVolume(name.to_owned())).await? {
             Ok(known) => return Ok(known),
@@ -68,7 +68,7 @@ impl Drivers {
         owner.map(|driver| unrecorded(name.to_owned(), driver)).ok_or(missing)
     }
 
-    /// Adds the volumes that only their plugins know.
+    /// Adds the volumes that exist in a plugin but have no record on this node.
     pub(crate) async fn complete(&self, volumes: &mut Vec<VolumeInfo>) {
         for (driver, names) in self.plugins.list().await {
             volumes.extend(names.into_iter().map(|name| unrecorded(name, driver.clone())));
@@ -83,8 +83,9 @@ impl Drivers {
     pub(crate) async fn remove(&self, name: &str, force: bool, author: Author) -> Result<()> {
         let volume = self.find(name).await?;
         let is_plugins = !is_local_driver(&volume.driver);
-        // The actor refuses to remove a volume that is in use. If a container starts using the
-        // volume in the meantime, the plugin refuses.
+        // The plugin is called only for an unused volume. For a volume in use, the actor rejects
+        // the removal below. If a container starts using the volume in the meantime, the plugin
+        // rejects it.
         if is_plugins && volume.used_by.is_empty() {
             let removal = async { self.plugins.find(&volume.driver).await?.remove(name).await };
             removal.await.or_else(|err| if force { Ok(()) } else { Err(err) })?;

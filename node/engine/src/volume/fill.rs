@@ -98,7 +98,8 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         match fs::rename(entry.path(), to.join(entry.file_name())) {
-            // A container that uses the volume has already created an entry with that name.
+            // Skip the entry, because a container that uses the volume has already created one with
+            // that name.
             Err(err) if is_taken(&err) => {}
             // Files can't be renamed across a subvolume boundary, so they are copied instead.
             Err(err) if err.kind() == io::ErrorKind::CrossesDevices => {

@@ -1,4 +1,5 @@
-//! Which containers run on each volume, and which may start on it.
+//! Tracks which containers are running on each volume, and controls which containers may start on
+//! it.
 //!
 //! A container start first registers its run, and then reads the volume's marks. Closing a volume
 //! first writes the mark, and then reads the runs. So if the two race, at least one of them sees
@@ -71,10 +72,11 @@ impl Run {
     }
 }
 
-/// What the kernel knows about a running container whose record is lost.
+/// A stray container, which is one that is running although its record is lost. These details come
+/// from the kernel.
 #[derive(Debug)]
 pub(crate) struct Stray {
-    /// Its first process.
+    /// The id of the container's first process.
     pub(crate) pid: u32,
     /// The names of the volumes that the container may write.
     pub(crate) volumes: Vec<String>,
@@ -128,7 +130,8 @@ impl Gates {
         let mut changes = self.frozen.subscribe();
         loop {
             {
-                // No freeze can begin while this is borrowed.
+                // The borrow is held until the run is registered, so that no freeze can begin in
+                // between.
                 let frozen = changes.borrow_and_update();
                 if volumes(points)
                     .all(|point| frozen.iter().flatten().all(|name| *name != point.name))
@@ -136,7 +139,7 @@ impl Gates {
                     return self.enter(id, owner, is_fenced, points);
                 }
             }
-            // The sender lives as long as `self`.
+            // The wait can't fail, because the sender lives as long as `self`.
             changes.changed().await.ok();
         }
     }
@@ -192,8 +195,8 @@ impl Gates {
             let reason = if has(Mark::Closed)? {
                 "its data is being moved or replaced, or is not what the cluster expects; see `shoal volume ls --cluster`"
             } else if has(Mark::Copied)? && !self.confirmed.join(name).exists() {
-                "it has standby copies, and since this machine started no manager has confirmed \
-                 that it is still the volume's primary node"
+                "it has standby copies, and no manager has confirmed since the last boot that \
+                 this machine is still the volume's primary node"
             } else if *writable && !is_fenced && has(Mark::Fenced)? {
                 "it fails over automatically, so only fenced tasks may write to it; mount it \
                  read-only, or use `shoal svc exec`"
@@ -252,7 +255,7 @@ impl Gates {
         Mark::Copied.set(&self.volumes.join(name), false)
     }
 
-    /// Makes a volume an ordinary local one again. Blocks.
+    /// Turns a cluster volume back into an ordinary local volume. This function blocks.
     pub(crate) fn release(&self, name: &str) -> Result<()> {
         self.unconfirm(name)?;
         self.set_one_writer(name, false)?;

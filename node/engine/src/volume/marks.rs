@@ -20,7 +20,7 @@ pub struct GenerationMarker {
     pub epoch: u64,
 }
 
-/// What this daemon knows about the generation markers on its disk. Clones share it.
+/// This daemon's in-memory state about the generation markers on its disk. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Markers {
     /// Signalled whenever a generation marker changes, or a volume that has one is renamed.

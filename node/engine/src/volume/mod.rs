@@ -49,7 +49,7 @@ pub(crate) struct VolumeRecord {
     pub(crate) labels: Labels,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) anonymous: bool,
-    /// The plugin that has the data.
+    /// The plugin that stores the volume's data, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) plugin: Option<String>,
 }
@@ -83,7 +83,7 @@ impl VolumeDir {
             {
                 tracing::error!(
                     err = chain(&err),
-                    "a volume can't be opened; each use tries again"
+                    "a volume can't be opened; will retry each time it is used"
                 );
             }
         }
@@ -127,7 +127,8 @@ impl VolumeDir {
         Ok(found)
     }
 
-    /// Makes a volume visible by one rename. Blocks.
+    /// Creates a volume, which becomes visible atomically through a single rename. This function
+    /// blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
         self.announce(&record.name);
         self.create_at(&record.name, record, |home| {
@@ -171,7 +172,8 @@ impl VolumeDir {
         made
     }
 
-    /// Makes a volume invisible by one rename, then removes its data. Blocks.
+    /// Removes a volume: hides it atomically with a single rename, and then deletes its data. This
+    /// function blocks.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         self.announce(name);
         let path = self.0.join(name);
@@ -202,7 +204,7 @@ impl VolumeDir {
     /// Notifies listeners that the volume is being created or removed. This may be called before
     /// the change, because the actor handles a listener's query only after the change is complete.
     fn announce(&self, name: &str) {
-        // Nobody may be listening.
+        // The result is ignored, because there may be no listener.
         drop(self.1.send(name.to_owned()));
     }
 
@@ -258,7 +260,7 @@ fn discard(leftover: &Path) {
     if let Err(err) = btrfs::remove(leftover) {
         tracing::error!(
             err = chain(&err),
-            "files of a removed volume are left; the next start tries again"
+            "failed to delete the files of a removed volume; will retry when the daemon restarts"
         );
     }
 }

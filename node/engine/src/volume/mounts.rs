@@ -1,4 +1,4 @@
-//! Reads mounts in all the forms in which users write them.
+//! Parses mounts in all the forms in which users can specify them.
 
 use crate::config::ContainerConfig;
 use crate::config::mount::{ContainerMount, MountSource, Submounts};
@@ -20,7 +20,7 @@ const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "sl
 /// Where programs that drive Docker expect its socket.
 const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
-/// A volume that a mount wants.
+/// The driver, options and labels that a mount specifies for its volume.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct VolumeRequest {
     pub(crate) driver: String,
@@ -86,7 +86,8 @@ pub(crate) fn redirect_docker_socket(point: &mut MountPoint, own: &Path) {
     }
 }
 
-/// Whether a bind may contain mounts of the engine.
+/// Returns whether a bind mount's source overlaps the data root, and so may contain the engine's
+/// own mounts.
 pub(crate) fn overlaps(point: &MountPoint, data_root: &Path) -> bool {
     data_root.starts_with(&point.source) || Path::new(&point.source).starts_with(data_root)
 }
@@ -154,7 +155,8 @@ fn point(kind: MountPointKind, target: &str) -> Result<MountPoint> {
     })
 }
 
-/// An absolute path without `.`, `..` and double slashes, and not the root.
+/// Returns a mount target without `.`, `..` and double slashes. Rejects a relative path and the
+/// root directory.
 fn clean_target(target: &str) -> Result<String> {
     let refuse = |reason: &str| EngineError::invalid("mount path", format!("'{target}' {reason}"));
     if !target.starts_with('/') {
@@ -165,7 +167,7 @@ fn clean_target(target: &str) -> Result<String> {
         .ok_or_else(|| refuse("destination can't be '/'"))
 }
 
-/// The path from the root, without `.`, `..` and double slashes.
+/// Normalizes a path to an absolute one without `.`, `..` and double slashes.
 pub(crate) fn clean_path(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -232,7 +234,8 @@ fn parse_bind(text: &str) -> Result<MountPoint> {
 
 /// Applies the options of the short form. Each kind of option may appear only once.
 fn apply_mode(point: &mut MountPoint, mode: &str) -> Result<()> {
-    // Labels for SELinux and hints for other systems have no effect here.
+    // The SELinux labels (`z`, `Z`) and the hints for other operating systems (`cached` and so on)
+    // are accepted, but have no effect.
     let kinds: [&[&str]; 5] = [
         &["ro", "rw"],
         &["nocopy"],

@@ -27,7 +27,7 @@ const DOCKER_DIRS: [&str; 3] =
     ["/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
 /// The longest wait for a plugin to make, mount or remove a volume, as in Docker.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
-/// The timeout for a plugin query that users of other volumes also have to wait for.
+/// The timeout for a plugin query, such as a listing, that also delays the users of other volumes.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a mount waits for a missing plugin to start, as in Docker.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,7 +37,7 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// The volume plugins of this machine. Clones share what is known about them.
+/// The volume plugins of this machine. Clones share the cached state about the plugins.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plugins {
     greetings: Arc<Mutex<BTreeMap<String, Greeting>>>,
@@ -153,7 +153,7 @@ impl Plugins {
         if self.known().iter().any(|plugin| plugin.name == name) {
             return Ok(());
         }
-        let message = format!("volume plugin `{name}` does not answer on this node");
+        let message = format!("volume plugin `{name}` does not respond on this node");
         Err(EngineError::PluginAbsent { kind: ErrorKind::Unavailable, message })
     }
 
@@ -246,7 +246,7 @@ impl Plugins {
 }
 
 impl Plugin {
-    /// Makes a volume, unless the plugin has it already.
+    /// Creates a volume, unless the plugin already has it.
     pub(crate) async fn create(&self, volume: &str, options: &Labels) -> Result<()> {
         let name = Some(volume);
         if self.work("Get", Question { name, ..Question::default() }).await?.volume.is_none() {
@@ -255,7 +255,7 @@ impl Plugin {
         Ok(())
     }
 
-    /// Removes a volume. Whether its data goes too is up to the plugin.
+    /// Removes a volume. The plugin decides whether the volume's data is deleted too.
     pub(crate) async fn remove(&self, volume: &str) -> Result<()> {
         let question = Question { name: Some(volume), ..Question::default() };
         let Err(refusal) = self.order("Remove", question).await else { return Ok(()) };
@@ -274,7 +274,9 @@ impl Plugin {
             .await?
             .mountpoint
             .filter(|mountpoint| mountpoint.is_absolute());
-        path.ok_or_else(|| self.error("VolumeDriver.Mount", "its answer has no absolute path"))
+        path.ok_or_else(|| {
+            self.error("VolumeDriver.Mount", "its response contains no absolute mount point")
+        })
     }
 
     pub(crate) async fn unmount(&self, volume: &str, id: &str) -> Result<()> {
@@ -288,7 +290,8 @@ impl Plugin {
         Ok(answer.implements.iter().flatten().any(|it| it == "VolumeDriver"))
     }
 
-    /// As in Docker, a plugin without the call `Capabilities` has the scope `local`.
+    /// Queries the plugin's capabilities. Returns `None` if it is not a volume plugin. As in
+    /// Docker, a plugin without the call `Capabilities` has the scope `local`.
     async fn describe(&self) -> Result<Option<VolumePlugin>> {
         if !self.provides_volumes(WORK_TIMEOUT).await? {
             return Ok(None);
@@ -302,7 +305,11 @@ impl Plugin {
     async fn ask(&self, verb: &str, question: Question<'_>) -> Option<Answer> {
         let method = format!("VolumeDriver.{verb}");
         let answer = self.call(&method, question, QUESTION_TIMEOUT).await;
-        answer.inspect_err(|err| tracing::debug!(%err, "a volume plugin was left out")).ok()
+        answer
+            .inspect_err(
+                |err| tracing::debug!(%err, "skipped a volume plugin because a call to it failed"),
+            )
+            .ok()
     }
 
     /// Calls the plugin. If the plugin refuses, its error is returned in [`Answer::err`].
@@ -388,7 +395,7 @@ async fn exchange(
 fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> {
     let answer = decode::<Answer>(body);
     if status.is_success() {
-        return answer.map_err(|err| format!("its answer can't be read ({err}): {body}").into());
+        return answer.map_err(|err| format!("its response can't be read ({err}): {body}").into());
     }
     let reason = match answer.ok().and_then(|answer| answer.err) {
         Some(reason) if !reason.is_empty() => reason,

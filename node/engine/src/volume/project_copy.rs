@@ -25,9 +25,9 @@ use std::time::{Duration, SystemTime};
 /// code that it runs, and recreates it if it is deleted.
 const PYTHON_CACHE: &[u8] = b"__pycache__";
 
-/// The file next to the volume's data that contains a hash of each file as it was uploaded. Its
-/// modification time is a time at which the copy contained only the uploaded files. If this file is
-/// missing, the copy counts as written to, and so is kept.
+/// The file next to the volume's data that contains a hash of each file as it was uploaded. At the
+/// time given by this file's mtime, the copy was known to contain only the uploaded files. If this
+/// file is missing, the copy counts as modified, and so is kept.
 const HASHES_FILE: &str = "sent-hashes";
 
 /// The maximum directory depth that any walk visits. No file below that depth can have been
@@ -115,7 +115,7 @@ fn is_deepest(path: &[u8]) -> bool {
     path_of(path).iter().count() >= DEPTH_MAX
 }
 
-/// A hash of the path, the kind and the content of a file or a link.
+/// Returns a hash of the path, type and content of a file or symlink.
 fn hash_of(path: &[u8], node: &Node) -> io::Result<String> {
     let mut hasher = Hasher::new(Algorithm::Sha256);
     hasher.write_all(path)?;

@@ -1,5 +1,5 @@
-//! Sources of mounts that the engine mounts on the host: volumes with a device, images, shareable
-//! `/dev/shm`.
+//! Manages the mount sources that the engine has to mount on the host first: volumes with a device,
+//! images, and a shareable `/dev/shm`.
 //!
 //! Each source is mounted for its first user and unmounted after its last. None of this is stored
 //! on disk: the kernel knows what is mounted, and a new engine recounts the users from the running
@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) struct Sources {
-    /// Mount points of images and shared memory.
+    /// The directory with the mount points of images and shared memory.
     dir: PathBuf,
     images: ImageStore,
     drivers: Drivers,
@@ -158,8 +158,8 @@ impl Sources {
         let own = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut paths: Vec<_> = own.map(|entry| entry.path()).chain(devices).collect();
         paths.retain(|path| !self.book().users.contains_key(path));
-        // Plugins are not told here, because the engine's start must not wait for them. A plugin
-        // learns of the unmount before the volume's next mount.
+        // Plugins are not notified here, because the engine's start must not wait for them. A
+        // plugin is notified of the unmount before the volume's next mount.
         for path in paths {
             self.unmount(path).await;
         }
@@ -192,7 +192,7 @@ impl Sources {
             }
             self.unmount(path.clone()).await;
             if let Err(err) = self.drivers.release(&path).await {
-                tracing::warn!(err = chain(&err), "a plugin keeps an unused volume mounted");
+                tracing::warn!(err = chain(&err), "a plugin failed to unmount an unused volume");
             }
             let mut book = self.book();
             // If only `book` and this call hold a reference to the counter, no other task is
@@ -210,7 +210,7 @@ impl Sources {
             if is_own { disk::remove_dir_all(&point) } else { Ok(()) }
         });
         if let Err(err) = unmounting.await {
-            tracing::warn!(err = chain(&err), "an unused mount is left");
+            tracing::warn!(err = chain(&err), "failed to remove an unused mount");
         }
     }
 

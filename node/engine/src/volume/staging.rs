@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Part of the name of every retained volume.
+/// The text that appears in the name of every retained volume.
 const ASIDE: &str = ".aside-";
 
 /// The maximum length of the original name within a retained volume's name. It leaves enough
@@ -55,7 +55,7 @@ pub struct StagedVolume {
     pub home: PathBuf,
 }
 
-/// A volume of this node, as the cluster knows it.
+/// A volume on this node, with the details that the cluster needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalVolume {
     pub marker: Option<GenerationMarker>,
@@ -66,7 +66,8 @@ pub struct LocalVolume {
     pub home: PathBuf,
     /// The data is in the data root, not on a device or with a plugin.
     pub is_on_disk: bool,
-    /// False if its data directory is gone, or its image can't be mounted.
+    /// Whether the data is readable. It is false if the data directory is gone, or the volume's
+    /// btrfs image can't be mounted.
     pub is_readable: bool,
 }
 
@@ -76,13 +77,14 @@ fn place(operation: OperationId) -> String {
     format!("{STAGED}/{operation}")
 }
 
-/// All of these block.
+/// All of these methods block.
 impl VolumeDir {
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// The data directory itself, if `_data` is a link into an image.
+    /// Returns the real path of the volume's data directory. `_data` may be a symlink into a btrfs
+    /// image.
     pub(crate) fn real_data(&self, name: &str) -> PathBuf {
         self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
     }
@@ -121,7 +123,8 @@ impl VolumeDir {
         }))
     }
 
-    /// Runs in the actor, because all creations use the same temporary directory.
+    /// Creates the staged volume. This must run in the volume actor, because all volume creations
+    /// use the same temporary directory.
     pub(crate) fn stage(&self, stage: &VolumeStage) -> Result<StagedVolume> {
         super::mounts::check_volume_name(&stage.name)?;
         let place = place(stage.operation);
@@ -202,7 +205,8 @@ impl VolumeDir {
         Ok(())
     }
 
-    /// Makes a volume an ordinary local one, if it has this generation marker.
+    /// Turns a cluster volume into an ordinary local volume, provided that it has this generation
+    /// marker.
     pub(crate) fn unstamp(&self, name: &str, marker: GenerationMarker) -> Result<()> {
         if GenerationMarker::read(&self.path(name))? == Some(marker) {
             GenerationMarker::write(&self.path(name), None)?;

@@ -1,4 +1,5 @@
-//! How long the engine's part of a run takes. Run alone, in release: `-- bench`.
+//! Measures the engine's share of the time that it takes to run a container. Run it alone and in
+//! release mode, with `-- bench`.
 
 use crate::shared::{Test, block_on};
 use crate::support::{Site, shell};
@@ -7,7 +8,7 @@ use std::time::Instant;
 
 pub(crate) const TESTS: &[Test] = &[("bench_run_and_remove", bench)];
 
-/// Runs of each kind.
+/// The number of runs for each kind of measurement.
 const ROUNDS: usize = 20;
 
 fn bench() {

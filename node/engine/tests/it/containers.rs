@@ -1,4 +1,4 @@
-//! The life of containers.
+//! Tests of the container lifecycle.
 
 use crate::shared::{Test, block_on};
 use crate::support::{ALL_STREAMS, Site, eventually, log_text, run, shell, until_info};
@@ -45,7 +45,7 @@ fn runs_and_logs() {
         let info = engine.inspect(&id).await.unwrap();
         assert_eq!(info.state.status, ContainerStatus::Exited);
         assert!(info.state.finished_at >= info.state.started_at);
-        // It can run again, and only `all` lists what has ended.
+        // An exited container can be started again, and is not listed without `all`.
         engine.start_container(&id).await.unwrap();
         engine.wait(&id, WaitCondition::NotRunning).await.unwrap();
         assert!(engine.list(ListFilter::default()).await.unwrap().is_empty());
@@ -90,7 +90,8 @@ fn removing_itself() -> shoal_engine::ContainerConfig {
     config
 }
 
-/// Starts a container and waits for an event. Unlike `wait`, that does not hasten its removal.
+/// Starts a container and waits for an event. Unlike `wait`, this does not speed up the removal of
+/// a `--rm` container.
 async fn start_until(engine: &shoal_engine::EngineHandle, name: &str, action: &str) {
     let filters = [("type".to_owned(), vec!["container".to_owned()])].into();
     let filter = shoal_engine::EventFilter { filters, ..Default::default() };
@@ -124,11 +125,12 @@ fn auto_remove_unwatched() {
         let begun = std::time::Instant::now();
         start_until(&engine, &id, "destroy").await;
         assert_eq!(engine.inspect(&id).await.unwrap_err().kind(), ErrorKind::NotFound);
-        // A lower bound: a slow machine only adds to it.
+        // The container must be kept long enough for a client to fetch its log. This checks only a
+        // lower bound, so a slow machine can't fail it.
         assert!(begun.elapsed().as_millis() >= 490, "an SDK had no time to ask for the log");
         assert!(engine.volume_list(Default::default()).await.unwrap().is_empty());
 
-        // Its name is free for the next one as soon as it has ended.
+        // The name of a `--rm` container can be reused as soon as the container has exited.
         for _ in 0..2 {
             engine.create(Some("job".to_owned()), removing_itself()).await.unwrap();
             start_until(&engine, "job", "die").await;
@@ -352,8 +354,8 @@ fn published_port() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        // This server goes on listening, also if a connection that the client has given up never
-        // ends.
+        // This server keeps accepting connections, even if one that the client has abandoned never
+        // closes.
         let mut config = shell("exec nc -ll -p 80 -e echo hello");
         config.host.port_bindings.insert("80".parse().unwrap(), vec![PortBinding::default()]);
         let id = engine.create(None, config).await.unwrap().id.to_string();
@@ -432,7 +434,7 @@ fn pause_rename() {
     });
 }
 
-/// The names in an archive as they are written, sorted.
+/// Returns the entry names of an archive, exactly as they are written and sorted.
 async fn entry_names(
     stream: impl futures_util::Stream<Item = std::io::Result<bytes::Bytes>>,
 ) -> Vec<String> {
@@ -485,7 +487,8 @@ fn copy() {
             engine.archive_stat(&id, "/nope").await.unwrap_err().kind(),
             ErrorKind::NotFound
         );
-        // Files must be readable even while the engine still shows a process that has just ended.
+        // Kill the container's first process. Its files must be readable even before the engine has
+        // noticed the exit.
         let pid = engine.inspect(&id).await.unwrap().state.pid;
         let first = nix::unistd::Pid::from_raw(pid.cast_signed());
         nix::sys::signal::kill(first, nix::sys::signal::SIGKILL).unwrap();

@@ -1,4 +1,4 @@
-//! The containers of a volume are frozen for a bounded time.
+//! Tests that the containers using a volume can be frozen for a bounded time.
 
 use crate::restart::{reopen, wait_for_engine};
 use crate::shared::{Test, block_on};
@@ -20,10 +20,12 @@ pub(crate) const TESTS: &[Test] = &[
 ];
 
 const LONG: Duration = Duration::from_secs(600);
-/// A writer that runs would write many times in this span.
+/// How long a test watches for writes. A writer that is not frozen would write many times in this
+/// period.
 const WATCH_TIME: Duration = Duration::from_millis(300);
 
-/// Appends to the file `name` in the volume `data`.
+/// Returns the configuration of a container that keeps appending to the file `name` in the volume
+/// `data`.
 fn writer(name: &str) -> ContainerConfig {
     let mut config =
         shell(&format!("trap 'exit 3' TERM; while :; do echo >>/v/{name}; sleep 0.01; done"));
@@ -89,7 +91,8 @@ fn health_and_pause() {
     block_on(async {
         let site = Site::new();
         let engine = site.engine_with_image().await;
-        // A check is nearly always under way, so the freeze makes one miss its timeout.
+        // With this interval a health check is nearly always running, so the freeze makes one
+        // exceed its timeout.
         let test = ["CMD", "sleep", "0.2"].map(str::to_owned).into();
         let timeout = Duration::from_secs(2);
         let timeout_ns = timeout.as_nanos().try_into().unwrap();
@@ -156,8 +159,9 @@ fn engine_dies() {
         let pid = engine.inspect("one").await.unwrap().state.pid;
         engine.shutdown().await;
         drop(engine);
-        // With `SIGKILL` the freeze's time limit is long, so the engine's death must thaw the
-        // writer. With `SIGSTOP` only the limit can thaw it.
+        // The engine is sent a signal during a freeze. With `SIGKILL` the freeze's time limit is
+        // long, so the engine's death must thaw the writing container. With `SIGSTOP` only the time
+        // limit can thaw it.
         for (signal, limit_s) in [(Signal::SIGKILL, "600"), (Signal::SIGSTOP, "2")] {
             std::fs::write(site.path().join("limit"), limit_s).unwrap();
             let mut child = wait_for_engine(&site, "freezer").await;
@@ -176,7 +180,8 @@ fn engine_dies() {
     });
 }
 
-/// An engine that freezes the volume, and never finishes its work.
+/// Runs as a child process: an engine that freezes the volume, and never finishes the work that it
+/// does during the freeze.
 pub(crate) fn engine_process() -> ExitCode {
     let mut args = std::env::args().skip(2);
     let dir = PathBuf::from(args.next().unwrap());

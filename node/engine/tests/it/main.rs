@@ -1,5 +1,5 @@
-//! The engine on the real kernel with the real runtime. Needs root; the binary of these tests is
-//! its own shim.
+//! Tests of the engine against the real kernel and the real runtime. They need root. The test
+//! binary also serves as the shim.
 //!
 //! Each run has a network namespace of its own. Each engine has its own data root, run root, cgroup
 //! parent, instance tag and bridge subnet, and removes what it has made.
@@ -19,8 +19,8 @@ mod support;
 
 use std::process::ExitCode;
 
-/// The harness is our own, so that the same binary can be the shim: a shim must be single-threaded
-/// from its start.
+/// A custom test harness, so that this binary can also run as the shim, which must be
+/// single-threaded from its start.
 fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;

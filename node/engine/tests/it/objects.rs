@@ -1,4 +1,4 @@
-//! Prunes, events, pulls, and a full disk.
+//! Tests of prunes, events, pulls, and a full disk.
 
 use crate::shared::{Test, block_on};
 use crate::support::{Site, eventually, launch, run, shell, until_info};
@@ -104,7 +104,7 @@ fn events() {
     });
 }
 
-/// A registry that knows no image, and answers only once it may.
+/// Starts a registry that has no images, and that responds only once `answer` has a permit.
 async fn slow_registry(
     asked: Arc<AtomicUsize>,
     answer: Arc<tokio::sync::Semaphore>,
@@ -176,7 +176,7 @@ fn pulls() {
     });
 }
 
-/// A small file system, gone with the value.
+/// A small file system that is removed when this value is dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {

@@ -1,4 +1,4 @@
-//! A container's sharing and permissions: namespaces, mounts, devices, limits, terminals.
+//! Tests of container options: namespaces, mounts, devices, limits and terminals.
 
 use crate::shared::{Test, block_on};
 use crate::support::{ALL_STREAMS, Site, launch, log_text, run, shell, until_info};

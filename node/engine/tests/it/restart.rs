@@ -1,4 +1,4 @@
-//! The engine ends, in order or not, and starts again.
+//! Tests in which the engine stops, cleanly or by a crash, and then starts again.
 
 use crate::shared::{Test, block_on};
 use crate::support::{self, Site, eventually, launch, shell, until_info};
@@ -36,7 +36,8 @@ fn survive() {
         assert_eq!(after.state.status, ContainerStatus::Running);
         assert_eq!(after.state.pid, before.state.pid);
         assert_eq!(after.network, before.network);
-        // Its address is still taken.
+        // The surviving container's address is still reserved, so a new container gets a different
+        // one.
         let other = engine.create(None, shell("sleep 1000")).await.unwrap().id.to_string();
         engine.start_container(&other).await.unwrap();
         let second = engine.inspect(&other).await.unwrap();
@@ -76,7 +77,7 @@ fn lost_shim() {
             stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().parse().unwrap();
         engine.shutdown().await;
         drop(engine);
-        // The container ends with its shim.
+        // Kill the shim while no engine is running, which also ends the container.
         let shim = nix::unistd::Pid::from_raw(shim);
         nix::sys::signal::kill(shim, nix::sys::signal::Signal::SIGKILL).unwrap();
         let engine = reopen(&site).await;
@@ -102,7 +103,8 @@ fn policies_at_start() {
             config
         };
         let deaf = "exec sleep 1000";
-        // It crashes until the flag is there: when the engine ends, it waits for its next restart.
+        // This command keeps failing until the flag file exists, so its container is waiting for
+        // its next restart when the engine stops.
         let crashing = "[ -e /flags/go ] && exec sleep 1000; exit 1";
         let ended = launch(&engine, None, with(RestartPolicy::UnlessStopped, deaf)).await;
         let stopped = launch(&engine, None, with(RestartPolicy::UnlessStopped, deaf)).await;
@@ -212,7 +214,8 @@ fn killed_engine() {
         let engine = site.engine_with_image().await;
         engine.shutdown().await;
         drop(engine);
-        // Instants spread over several starts, ends and removals; each round's delay differs.
+        // Kill the engine after a different delay in each round, so that the kills hit various
+        // points of container starts, exits and removals.
         for round in 0..24u64 {
             let mut child = wait_for_engine(&site, "engine").await;
             tokio::time::sleep(Duration::from_micros(1_700 * round + 300)).await;
@@ -236,8 +239,8 @@ fn killed_engine() {
     });
 }
 
-/// Starts an engine in a process of its own, which plays `role`, and waits until that says that it
-/// is ready.
+/// Starts an engine in a child process that runs the scenario `role`, and waits until the child
+/// reports that it is ready.
 pub(crate) async fn wait_for_engine(site: &Site, role: &str) -> Child {
     let lock = site.path().join("data/images/lock");
     eventually("the image store is let go", || {
@@ -256,7 +259,8 @@ fn quarantine() {
         engine.shutdown().await;
         drop(engine);
         let dir = site.path().join("data/containers").join(&id);
-        // A new file has no checksum, so it is not restored from its spare.
+        // Replace the record with a new, truncated file. A new file has no checksum, so the record
+        // is not restored from its spare copy.
         std::fs::remove_file(dir.join("container.json")).unwrap();
         std::fs::write(dir.join("container.json"), "{\"version\":1,\"rec").unwrap();
         for _ in 0..4 {

@@ -1,5 +1,5 @@
-//! Shared by the engine, agent and API tests: the shim, the image, and the sweep after a test. Each
-//! of them includes this file.
+//! Helpers that the engine, agent and API tests share: the shim, the test image, and the cleanup
+//! after a test. Each of those test suites includes this file.
 
 use shoal_engine::EngineOptions;
 use shoal_overlay_net::InstanceTag;
@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 pub(crate) use crate::own_main::Test;
 
-/// This program as a shim or as netd, if that is what it was started as.
+/// Runs this program as a shim or as netd if its arguments say so, and returns the exit code.
+/// Returns `None` otherwise.
 pub(crate) fn as_shim() -> Option<ExitCode> {
     if std::env::args().nth(1).as_deref() == Some("netd") {
         let run_root = std::env::args().nth(3).unwrap().into();
@@ -22,9 +23,9 @@ pub(crate) fn as_shim() -> Option<ExitCode> {
     })
 }
 
-/// Gives this program a network of its own, so that no link, route or rule of another test meets
-/// its engines. Call it before any thread is started. A user who is not root can only list the
-/// tests, and needs none.
+/// Moves this program into its own network namespace, so that the links, routes and rules of other
+/// tests don't affect its engines. Call it before any thread is started. A user who is not root can
+/// only list the tests, and needs no namespace.
 pub(crate) fn leave_machines_network() {
     if nix::unistd::geteuid().is_root() {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
@@ -43,8 +44,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-/// The settings of an engine whose data, sockets and control groups are its own, with its bridge at
-/// `bridge_address`.
+/// Returns the options for an engine that has its own data, sockets and control groups, and its
+/// bridge at `bridge_address`.
 pub(crate) fn options(dir: &Path, bridge_address: &str) -> EngineOptions {
     let exe = std::env::current_exe().unwrap();
     let mut options = EngineOptions::new(dir.join("data"), dir.join("run"), exe);

@@ -1,4 +1,4 @@
-//! Engines of tests, and the image that they run.
+//! Helpers that create engines for tests, and the image that those engines run.
 
 use crate::shared::{self, Leftovers, busybox_tar};
 use futures_util::StreamExt as _;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 pub(crate) const ALL_STREAMS: AttachOptions =
     AttachOptions { stdin: true, stdout: true, stderr: true, logs: false, stream: true };
 
-/// The directories of one engine, removed at the end.
+/// The directories of one test engine. They are removed when the test ends.
 pub(crate) struct Site {
     /// This is dropped before `dir`, because the cleanup finds the engine's containers in that
     /// directory.
@@ -36,7 +36,7 @@ impl Site {
         self.dir.path()
     }
 
-    /// The settings of its engine.
+    /// Returns the options for this site's engine.
     pub(crate) fn options(&self) -> EngineOptions {
         options(self.path(), self.subnet)
     }
@@ -56,12 +56,12 @@ impl Site {
         engine
     }
 
-    /// Files in the namespace directory: one per pinned namespace.
+    /// Returns the number of pinned namespaces, each of which is a file in the namespace directory.
     pub(crate) fn namespaces(&self) -> usize {
         std::fs::read_dir(self.path().join("run/netns")).map_or(0, Iterator::count)
     }
 
-    /// Directories of containers, hidden ones too.
+    /// Returns the number of container directories, including hidden ones.
     pub(crate) fn container_dirs(&self) -> usize {
         std::fs::read_dir(self.path().join("data/containers")).map_or(0, Iterator::count)
     }
@@ -74,7 +74,7 @@ impl Site {
         links.iter().filter(|link| link.name().to_string_lossy().starts_with(&prefix)).count()
     }
 
-    /// Shims of this engine.
+    /// Returns the number of this engine's shim processes.
     pub(crate) fn shims(&self) -> usize {
         let mark = self.path().to_string_lossy().into_owned();
         std::fs::read_dir("/proc")
@@ -88,7 +88,7 @@ impl Site {
             .count()
     }
 
-    /// Waits until nothing of any container is left.
+    /// Waits until no namespace, link, shim or container directory is left.
     pub(crate) async fn assert_clean(&self) {
         eventually("no namespace, link, shim or container directory is left", || {
             let left = (self.namespaces(), self.links(), self.shims(), self.container_dirs());
@@ -97,7 +97,7 @@ impl Site {
         .await;
     }
 
-    /// Removes every container, ends the engine and lets the site go.
+    /// Removes every container, shuts the engine down, and drops the site.
     pub(crate) async fn close(self, engine: EngineHandle) {
         let all = shoal_engine::ListFilter { all: true, ..Default::default() };
         for info in engine.list(all).await.unwrap() {
@@ -114,7 +114,7 @@ pub(crate) fn options(dir: &Path, subnet: u8) -> EngineOptions {
     shared::options(dir, &format!("10.213.{subnet}.1/24"))
 }
 
-/// A condition that must come true, with what was last seen.
+/// Polls `check` until it succeeds. After 60 seconds, panics with the last error from `check`.
 pub(crate) async fn eventually(what: &str, mut check: impl FnMut() -> Result<(), String>) {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -143,7 +143,7 @@ fn image_tar() -> Vec<u8> {
     ])
 }
 
-/// A container that runs a shell line.
+/// Returns the configuration of a container that runs a shell command.
 pub(crate) fn shell(line: &str) -> ContainerConfig {
     ContainerConfig {
         image: "busybox".to_owned(),
@@ -152,7 +152,7 @@ pub(crate) fn shell(line: &str) -> ContainerConfig {
     }
 }
 
-/// Runs a container to its end: its id, exit code and output.
+/// Runs a container until it exits, and returns its id, exit code and output.
 pub(crate) async fn run(engine: &EngineHandle, config: ContainerConfig) -> (String, i32, String) {
     let id = engine.create(None, config).await.unwrap().id.to_string();
     engine.start_container(&id).await.unwrap();
@@ -168,7 +168,7 @@ pub(crate) async fn log_text(engine: &EngineHandle, id: &str) -> String {
     String::from_utf8(lines.concat()).unwrap()
 }
 
-/// Creates and starts a container; gives its id.
+/// Creates and starts a container, and returns its id.
 pub(crate) async fn launch(
     engine: &EngineHandle,
     name: Option<&str>,
@@ -180,7 +180,7 @@ pub(crate) async fn launch(
     id
 }
 
-/// Waits until a container is as it should be.
+/// Waits until the container's state satisfies `done`, and returns that state.
 pub(crate) async fn until_info(
     engine: &EngineHandle,
     id: &str,

@@ -102,7 +102,7 @@ impl Budget {
         summaries
     }
 
-    /// Whether any source is remembered.
+    /// Returns whether any source currently has a bucket.
     pub(super) fn is_in_use(&self) -> bool {
         !self.users.is_empty() || !self.strangers.is_empty()
     }
@@ -150,7 +150,7 @@ mod tests {
         Record { user: Some(user.to_owned()), kind, outcome, ..Record::default() }
     }
 
-    /// Offers a record in each second of a day, and returns how many were admitted.
+    /// Submits one record per second for a simulated day, and returns how many were admitted.
     fn day(budget: &mut Budget, record: impl Fn(u32) -> Record) -> usize {
         let at = |second: u32| Timestamp::from_seconds(second.into());
         (0..86_400).filter(|second| budget.admits(&record(*second), 400, at(*second))).count()

@@ -48,7 +48,7 @@ struct Inner {
     requests: AtomicU64,
     beginnings: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
-    /// One page is read at a time, so that queries take at most one core.
+    /// Allows only one page to be read at a time, so that queries use at most one core.
     reading: Arc<Semaphore>,
     deliveries: Mutex<BTreeMap<ReceiverId, Delivery>>,
 }
@@ -60,7 +60,7 @@ pub struct RequestId(u64);
 /// The delivery progress for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// The receiver has all records up to this serial.
+    /// The receiver has all records up to this serial number.
     pub sent: Timestamp,
     pub trouble: Option<Trouble>,
 }
@@ -71,7 +71,7 @@ pub struct JournalUsage {
     pub journal: AuditJournal,
     pub bytes: u64,
     pub bytes_max: u64,
-    /// The serial of its first record.
+    /// The serial number of the journal's first record.
     pub oldest: Option<Timestamp>,
 }
 
@@ -107,7 +107,7 @@ impl AuditLog {
         log
     }
 
-    /// The directory of its files.
+    /// Returns the directory that contains the log's files.
     pub fn directory(&self) -> &Path {
         &self.0.shared.directory
     }
@@ -135,7 +135,8 @@ impl AuditLog {
         self.send(Message::Open { number, record: Box::new(record), _space: None });
     }
 
-    /// Queues a record, which ends `request` if there is one. It never waits.
+    /// Queues a record. If `request` is given, the record also marks that request as finished. This
+    /// never waits.
     pub fn write(&self, request: Option<RequestId>, record: Record) {
         let mut space = None;
         if request.is_none() && (record.outcome == AuditOutcome::Refused || record.user.is_none()) {
@@ -152,7 +153,8 @@ impl AuditLog {
         }
     }
 
-    /// Waits, for a few seconds at most, until all that was queued or counted is written.
+    /// Waits until all queued records and pending summaries are written, but for a few seconds at
+    /// most.
     pub async fn flush(&self) {
         drop(self.written(true).await);
     }
@@ -170,7 +172,7 @@ impl AuditLog {
         })
     }
 
-    /// The serial of the newest record, which changes with each new one.
+    /// Returns a watch on the serial number of the newest record. It changes with each new record.
     pub fn newest(&self) -> watch::Receiver<Timestamp> {
         self.0.shared.newest.subscribe()
     }
@@ -185,7 +187,7 @@ impl AuditLog {
         &self.0.deliveries
     }
 
-    /// Measures the journals.
+    /// Returns the state of the log, including how full each journal is.
     ///
     /// # Errors
     /// The disk hangs, or can't be read.
@@ -211,12 +213,12 @@ impl AuditLog {
         }
         let (done, written) = oneshot::channel();
         self.send(Message::Flush { with_summaries, done });
-        let text = "its audit log does not answer: check its disk";
+        let text = "the node's audit log does not respond: check the node's disk";
         let written = timeout(WRITER_WAIT_MAX, written).await.ok().and_then(Result::ok);
         written.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, text))
     }
 
-    /// Returns whether the queue had space.
+    /// Queues a message for the writer thread. Returns whether the queue had space.
     fn send(&self, message: Message) -> bool {
         self.queue().try_send(message).is_ok()
     }

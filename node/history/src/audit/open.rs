@@ -17,8 +17,8 @@ const FILE_NAME: &str = "open.jsonl";
 /// requests.
 const SPARE_LINES_MAX: usize = 1_024;
 
-/// Each line of the file is a request's number with its newest record, or with `null` once it has
-/// ended.
+/// The requests in progress, and their file. Each line of the file is a request's number with its
+/// newest record, or with `null` once the request has ended.
 pub(super) struct OpenRequests {
     directory: PathBuf,
     /// The open requests by number, each with the time at which it began.

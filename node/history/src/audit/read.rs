@@ -8,13 +8,13 @@ use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The most records of a [`Page`].
+/// The maximum number of records in a [`Page`].
 pub const PAGE_RECORDS_MAX: usize = 500;
 /// The maximum number of records scanned for one page, so that a filter that rarely matches does
 /// not cause a long wait between two responses.
 const PAGE_LINES_MAX: usize = 10_000;
 
-/// Which records are wanted. [`shoal_wire::v1::audit::AuditQuery`] explains the filters.
+/// Selects audit records. [`shoal_wire::v1::audit::AuditQuery`] explains the filters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     pub user: Option<String>,
@@ -29,7 +29,7 @@ pub struct Query {
     pub after: Option<Timestamp>,
     /// Only records with a lower serial.
     pub before: Option<Timestamp>,
-    /// The newest first.
+    /// Whether the records are returned newest first.
     pub is_backwards: bool,
 }
 
@@ -45,7 +45,7 @@ pub struct Page {
 }
 
 impl Query {
-    /// Whether the filters let `record` pass.
+    /// Returns whether `record` matches the filters.
     pub fn matches(&self, record: &Record) -> bool {
         let object = record.object.as_deref().unwrap_or_default();
         // The subject is matched only in records that have a user, because an unauthenticated

@@ -93,7 +93,8 @@ impl Record {
     }
 }
 
-/// A value as one line of JSON. The types of this module have no maps, so that does not fail.
+/// Serializes a value as one line of JSON. This can't fail, because the types of this module
+/// contain no maps.
 pub(super) fn line(value: &impl Serialize) -> Vec<u8> {
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');

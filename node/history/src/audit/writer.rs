@@ -26,9 +26,9 @@ const BACKLOG_RECORDS_MAX: usize = 4_096;
 
 /// A message to the writer thread. A permit in a message represents its sender's slot in the queue.
 pub(super) enum Message {
-    /// A request has begun, or more is known about it.
+    /// Reports that a request has begun, or adds details to an open request.
     Open { number: u64, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
-    /// A record, which ends the request with `number`.
+    /// Writes a record. If `number` is set, the record also marks that request as finished.
     Write { number: Option<u64>, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
     /// A flush request, which is acknowledged once all earlier messages have been written.
     Flush { with_summaries: bool, done: oneshot::Sender<()> },
@@ -137,7 +137,7 @@ impl Writer {
                 if with_summaries {
                     self.summarize();
                 }
-                // The caller may have given up.
+                // An error is ignored, because the caller may have stopped waiting.
                 done.send(()).unwrap_or_default();
             }
         }
@@ -251,7 +251,7 @@ impl Writer {
     }
 }
 
-/// A record about the log itself.
+/// Creates a record about the audit log itself.
 fn own_record(action: &str, outcome: AuditOutcome, count: u64) -> Record {
     Record {
         time: SystemTime::now().into(),

@@ -30,8 +30,8 @@ const QUEUE_RECORDS_MAX: usize = 4_096;
 const FOLLOWER_RECORDS_MAX: usize = 256;
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How far the time of an event, by the leader's clock, may be ahead of the time at which it was
-/// written.
+/// The maximum clock skew: how far an event's time, which comes from the leader's clock, may be
+/// ahead of the time at which the event was written.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
 /// The response to a [`Query`]. The stream ends after an error.
@@ -52,7 +52,7 @@ pub struct Journal {
     directory: Arc<Path>,
     queue: mpsc::Sender<Message>,
     lost: Arc<AtomicU64>,
-    /// One file is read at a time, so that queries take at most one core.
+    /// Allows only one file to be read at a time, so that queries use at most one core.
     reading: Arc<Semaphore>,
 }
 
@@ -89,7 +89,7 @@ impl Journal {
         }
     }
 
-    /// Waits, for two seconds at most, until all that was queued is written.
+    /// Waits until all queued events are written, but for at most two seconds.
     pub async fn flush(&self) {
         drop(self.subscribe().await);
     }
@@ -101,7 +101,7 @@ impl Journal {
             answered.await.ok()
         };
         let subscription = tokio::time::timeout(WRITER_WAIT_MAX, asking).await.ok().flatten();
-        let text = "its journal of events does not answer: check its disk";
+        let text = "the node's event journal does not respond: check the node's disk";
         subscription.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, text))
     }
 
@@ -133,7 +133,8 @@ impl Journal {
         })
     }
 
-    /// The records of one file series. Without a tail, only one file is in memory at a time.
+    /// Streams the past records of one file series. Unless the query sets `tail`, only one file is
+    /// in memory at a time.
     async fn past(
         self,
         lane: PathBuf,
@@ -205,7 +206,7 @@ struct Writer {
     serial: Timestamp,
     followers: broadcast::Sender<Arc<Record>>,
     lost: Arc<AtomicU64>,
-    /// The last write has failed, and that was logged.
+    /// Whether the last write failed. If so, the failure has already been logged.
     is_failing: bool,
 }
 
@@ -220,7 +221,7 @@ impl Writer {
                     self.write(*record);
                     self.note_gap();
                 }
-                // The reader may have given up.
+                // A failed reply is ignored, because the reader may have stopped waiting.
                 Message::Subscribe(answer) => {
                     drop(answer.send((self.next_serial(), self.followers.subscribe())));
                 }
@@ -248,7 +249,7 @@ impl Writer {
             }
         }
         self.is_failing = written.is_err();
-        // There may be no follower.
+        // The result is ignored, because there may be no follower.
         drop(self.followers.send(Arc::new(record)));
     }
 

@@ -1,4 +1,5 @@
-//! Joins the events of a node's engine and of its manager, as Docker's `GET /events` shows them.
+//! Merges the events of a node's engine and of its manager into one stream, as Docker's `GET
+//! /events` shows them.
 
 use super::journal::Journal;
 use super::query::{Frame, Query};

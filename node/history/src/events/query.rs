@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// Maximum size of one frame's JSON. The largest record is less than half this size.
 const FRAME_BYTES_MAX: usize = 24 << 10;
 
-/// Which records are wanted.
+/// Selects journal records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Query {
@@ -32,13 +32,14 @@ pub struct Query {
     pub stack: Option<String>,
     /// Limits events with the scope `swarm` to those about this node.
     pub node_id: Option<NodeId>,
-    /// Leave out the scope `local`.
+    /// Whether to omit events with the scope `local`.
     pub swarm_only: bool,
-    /// Only the events of the scope `swarm` in the stacks that this caller sees. Those of the scope
-    /// `local` are left out, because their attributes are labels, which any image can set.
+    /// If set, selects only events with the scope `swarm` in the stacks that this caller may see.
+    /// Events with the scope `local` are omitted, because their attributes are labels, which any
+    /// image can set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub visible_to: Option<Access>,
-    /// Only changes and trouble.
+    /// Whether to select only important events, which are changes and problems.
     pub important: bool,
 }
 
@@ -52,7 +53,7 @@ pub enum Frame {
 }
 
 impl Query {
-    /// Whether the record is wanted.
+    /// Returns whether the record matches the query.
     pub fn matches(&self, Record { serial, event, .. }: &Record) -> bool {
         let is_about = |kind: EventType, label: &str, name: &String| {
             event.attributes.get(if event.kind == kind { "name" } else { label }) == Some(name)
@@ -73,8 +74,8 @@ impl Query {
     }
 }
 
-/// Whether the event matters to someone who investigates what happened, for example last night. All
-/// other events are routine, or are consequences of an important event.
+/// Returns whether the event is useful when investigating a past incident. All other events are
+/// routine, or are consequences of an important event.
 fn is_important(event: &Event) -> bool {
     let action = event.action.as_str();
     match event.kind {

@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-/// The most bytes that are admitted within 24 hours: a full bucket, and what leaks from it in that
-/// time.
+/// The maximum number of bytes admitted within 24 hours. This is the capacity of the node's bucket
+/// plus the amount that leaks from it in that time.
 pub(super) const DAY_BYTES_MAX: u64 = 30 << 20;
 /// The node's bucket holds a third of `DAY_BYTES_MAX`, so it empties in half a day.
 const NODE_BUCKET_BYTES: u64 = DAY_BYTES_MAX / 3;
@@ -19,7 +19,7 @@ const NODE_BUCKET: Duration = Duration::from_secs(12 * 3600);
 /// The time in which one event leaks from a source's bucket, which holds 48 events.
 const SOURCE_EVENT: Duration = Duration::from_secs(600);
 const SOURCE_BUCKET: Duration = Duration::from_secs(48 * 600);
-/// The most sources that have a bucket of their own.
+/// The maximum number of sources that have their own bucket.
 const SOURCES_MAX: usize = 4_096;
 
 /// The leaky buckets of the node and of each source. Each is stored as the time at which it will be
@@ -60,8 +60,8 @@ impl Quota {
     }
 }
 
-/// The part of an event that stays the same when it repeats. A crash loop or `run --rm` has a new
-/// container each time, but the same service or image.
+/// Returns the event's source, which is the part of an event that stays the same when it repeats. A
+/// crash loop or `run --rm` has a new container each time, but the same service or image.
 fn source(event: &Event) -> impl std::hash::Hash {
     let attribute = |key: &str| event.attributes.get(key);
     // An anonymous volume has no attribute `name`, and a new id each time.
@@ -80,7 +80,8 @@ mod tests {
         Event::new(EventType::Container, action, "id", Timestamp(0)).with("image", image)
     }
 
-    /// Each of `sources` dies every `period_s` for a day. Returns the bytes that were admitted.
+    /// Simulates a day in which each of `sources` sources emits a `die` event every `period_s`
+    /// seconds. Returns the bytes that were admitted.
     fn day(quota: &mut Quota, sources: usize, period_s: usize) -> u64 {
         let events: Vec<_> = (0..sources).map(|it| event("die", &it.to_string())).collect();
         let times = (0..86_400).step_by(period_s).map(Timestamp::from_seconds);
@@ -104,7 +105,8 @@ mod tests {
         let bytes = day(quota, 400, 300);
         assert!(bytes < DAY_BYTES_MAX / 2, "{bytes}");
         assert!((0..20).all(|_| quota.admits(&event("die", "database"), BYTES, end)));
-        // These are all quiet, and only the node's bucket stops them.
+        // Each of these sources stays within its own rate limit, so only the node's bucket limits
+        // them.
         let bytes = day(&mut Quota::default(), 1_000, 1_200);
         assert!((DAY_BYTES_MAX * 9 / 10..=DAY_BYTES_MAX).contains(&bytes), "{bytes}");
     }

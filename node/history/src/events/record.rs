@@ -11,9 +11,9 @@ const TEXT_CHARS_MAX: usize = 256;
 const ATTRIBUTES_BYTES_MAX: usize = 2 << 10;
 /// The JSON overhead of each attribute. Counting it also limits the number of attributes.
 const ATTRIBUTE_OVERHEAD_BYTES: usize = 6;
-/// The attributes that labels must not crowd out.
+/// The attributes that are stored first, so that labels can't displace them under the size limit.
 const FIRST_ATTRIBUTES: [&str; 6] = ["name", "image", "exitCode", "signal", "execID", "port"];
-/// A label whose key holds one of these words is left out.
+/// A label whose key contains one of these words is not stored.
 const SECRET_WORDS: [&str; 6] =
     ["password", "secret", "token", "credential", "basicauth", "digestauth"];
 

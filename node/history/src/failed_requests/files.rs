@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of records appended to one file at a time, so that a flood of failures does not
 /// keep the disk busy.
 const APPENDED_RECORDS_MAX: usize = 100;
-/// The most records that wait for the disk, or that a query holds in memory.
+/// The maximum number of records that wait to be written to disk, or that a query holds in memory.
 const HELD_RECORDS_MAX: usize = 4_096;
 
 /// The routes that have the option `hide-paths`, each as its service and its `HOST[/PATH]`.
@@ -76,7 +76,8 @@ impl Files {
         }
         for DayFile { path, .. } in self.list().iter().filter(|it| new.contains(&it.route_hash)) {
             if let Err(err) = self.erase_paths(path).or_else(|_| fs::remove_file(path)) {
-                tracing::warn!(%err, path = %path.display(), "failed to erase paths of requests");
+                tracing::warn!(%err, path = %path.display(), "failed to erase URL paths from the \
+                     history of failed requests");
             }
         }
     }
@@ -94,7 +95,8 @@ impl Files {
         records.extend(taken.into_iter().take(HELD_RECORDS_MAX).map(FailedRequest::checked));
         let mut by_file = BTreeMap::<PathBuf, Vec<FailedRequest>>::new();
         for mut record in thin(records, HELD_RECORDS_MAX) {
-            // A request may have begun before its route got `hide-paths`.
+            // The path is checked again here, because the request may have begun before
+            // `hide-paths` was set on its route.
             self.drop_hidden_path(&mut record);
             let hash = route_hash(record.service_id, &record.route);
             let name = format!("{}-{hash:08x}.jsonl", day_of(record.at.min(now)));
@@ -104,7 +106,8 @@ impl Files {
             let records = thin(records, APPENDED_RECORDS_MAX);
             if let Err(err) = self.append(&path, &records) {
                 if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(%err, "failed to write failed requests; they stay in memory");
+                    tracing::warn!(%err, "failed to write the history of failed requests to disk; \
+                         keeping it in memory");
                 }
                 self.unwritten.extend(records);
             }
@@ -113,14 +116,14 @@ impl Files {
         if (is_new_day || self.space_bytes == 0)
             && let Err(err) = self.prune(now)
         {
-            tracing::debug!(%err, "failed to prune the failed requests");
+            tracing::debug!(%err, "failed to prune the history of failed requests");
         }
     }
 
     /// The records that match `query`. Those that can't be read are left out.
     pub(super) fn read(&self, query: &ReadFailedRequests, now: Timestamp) -> Vec<FailedRequest> {
         let wants = |record: &FailedRequest| now.since(record.at) <= KEEP && query.wants(record);
-        // A request may have begun on the day before it failed.
+        // Read one day earlier too, because a request may have begun on the day before it failed.
         let first_day = query.since.map_or(0, |since| day_of(since) - 1);
         let days = first_day..=query.until.map_or(i64::MAX, day_of);
         let mut found = Vec::from_iter(self.unwritten.iter().filter(|it| wants(it)).cloned());
@@ -131,7 +134,8 @@ impl Files {
         thin(found, ANSWER_RECORDS_MAX)
     }
 
-    /// Returns whether the record has changed.
+    /// Removes the record's path if its route has `hide-paths`. Returns whether the record has
+    /// changed.
     fn drop_hidden_path(&self, record: &mut FailedRequest) -> bool {
         self.hiding.contains(&(record.service_id, record.route.clone()))
             && record.path.take().is_some()
@@ -163,8 +167,8 @@ impl Files {
         file.write_all(&lines).or_else(|err| file.set_len(length).and(Err(err)))
     }
 
-    /// Removes the files that are older than a week. While the rest together exceed the size limit,
-    /// the route with the most bytes loses records.
+    /// Removes the files that are older than a week. Then, as long as the remaining files exceed
+    /// the total size limit, drops records of the route that uses the most space.
     fn prune(&mut self, now: Timestamp) -> io::Result<()> {
         let first_day = day_of(now) - KEEP.as_secs().cast_signed() / DAY_S;
         let mut routes = BTreeMap::<u32, Vec<DayFile>>::new();
@@ -216,7 +220,7 @@ fn day_of(time: Timestamp) -> i64 {
     time.seconds().max(0) / DAY_S
 }
 
-/// Thins a file to half of its records, and returns its new size.
+/// Drops half of a file's records, and returns the file's new size.
 fn halve(path: &Path) -> io::Result<u64> {
     let records = records(path)?;
     let half = records.len() / 2;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::Mutex;
 
-/// Bytes of all files.
+/// The size limit of all files together.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Collects the records that the proxy has produced since the last call, and reports which routes

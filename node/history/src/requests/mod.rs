@@ -26,7 +26,8 @@ const ROWS_PER_SAMPLE_MAX: usize = 4_096;
 /// The requests that the proxy has counted since it was last polled.
 pub type Taken = Vec<(RequestSubject, RequestCounts)>;
 
-/// The requests that ended in the period before `at_s`. Its last two fields are [`Rows`].
+/// The stored counts of the requests that ended in the period before `at_s`. The last two fields
+/// together form a [`Rows`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RequestFrame {
     at_s: u64,

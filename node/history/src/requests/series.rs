@@ -28,7 +28,7 @@ pub struct Query {
     /// The name of a service.
     pub service: Option<String>,
     pub span: Span,
-    /// The names of the services that the caller sees, unless it sees all.
+    /// The names of the services that the caller may see, or `None` if it may see all.
     pub visible: Option<BTreeSet<String>>,
 }
 
@@ -45,8 +45,8 @@ pub struct Share {
 
 impl Query {
     pub(super) fn wants(&self, subject: &RequestSubject) -> bool {
-        // The name of a route from Traefik's labels may have more than a host and a path. So
-        // `http://` before them is ignored, and `$` or `[` may follow them.
+        // The name of a route that comes from Traefik labels may contain more than a host and a
+        // path. So a leading `http://` is ignored, and `$` or `[` may follow the host and path.
         let name = subject.route.trim_start_matches("http://");
         let is_below = |wanted: &String| {
             let rest = name.strip_prefix(wanted.as_str());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// the oldest hours are deleted early.
 const USAGE_BYTES_MAX: u64 = 64 << 20;
 
-/// One sample. Its last two fields are [`Rows`].
+/// One sample as it is stored. The last two fields together form a [`Rows`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Frame {
     at_s: u64,

@@ -1,4 +1,4 @@
-//! The counters of the whole machine. Everything here blocks.
+//! Reads the usage counters of the whole machine. All functions here block.
 
 use shoal_engine::{Counters, Memory, NodeGroup};
 use shoal_wire::v1::usage::Reading;
@@ -16,7 +16,7 @@ pub fn machine_reading(node: &NodeGroup) -> io::Result<Reading> {
     Ok(reading(&fs::read_to_string("/proc/stat")?, node.memory()))
 }
 
-/// Reads the machine's counters. One that the kernel does not provide is zero.
+/// Reads the machine's counters. A counter that the kernel does not provide is zero.
 pub(super) fn counters(node: &NodeGroup) -> Counters {
     let reading = machine_reading(node).unwrap_or_default();
     let pages = fs::read_to_string("/proc/vmstat").unwrap_or_default();

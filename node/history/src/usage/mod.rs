@@ -1,4 +1,5 @@
-//! A day of the usage of this machine and of its containers. See docs/reference/usage.md.
+//! One day of resource usage history for this machine and its containers. See
+//! docs/reference/usage.md.
 
 pub(crate) mod files;
 mod machine;

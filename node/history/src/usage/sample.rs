@@ -1,4 +1,4 @@
-//! What a machine and its containers have used in one period.
+//! The resource usage of a machine and its containers in one period.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, TaskId};
@@ -27,23 +27,24 @@ pub struct Subject {
     pub stack: String,
 }
 
-/// The fields are those of [`shoal_wire::v1::usage_history::UsageSeries`].
+/// The usage values of one sample. The fields are those of
+/// [`shoal_wire::v1::usage_history::UsageSeries`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Values {
-    /// 1,000 is one busy CPU.
+    /// CPU usage in thousandths of a CPU, so 1,000 is one fully busy CPU.
     pub milli_cpus: u64,
     pub memory_bytes: u64,
     /// The memory in use without any cache. It is only for the autoscaler, and is not kept in the
     /// files.
     #[serde(skip)]
     pub needed_memory_bytes: u64,
-    /// Zero stands for no limit.
+    /// The memory limit, or zero if there is no limit.
     pub memory_limit_bytes: u64,
-    /// Received and sent.
+    /// The network throughput, as bytes received and bytes sent.
     pub net_bytes_per_s: [u64; 2],
-    /// Read and written.
+    /// The block I/O throughput, as bytes read and bytes written.
     pub block_bytes_per_s: [u64; 2],
-    /// Used and total.
+    /// The disk space, as bytes used and total bytes.
     pub disk_bytes: [u64; 2],
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// text.
 pub(super) const NAME_CHARS_MAX: usize = 255;
 
-/// Remembers the counters of the last round.
+/// Computes samples, and keeps the counters from the previous sample to do so.
 pub(super) struct Sampler {
     data_root: PathBuf,
     node: NodeGroup,
@@ -43,7 +43,7 @@ impl Sampler {
         Self { data_root, node, last: None, runs: BTreeMap::new() }
     }
 
-    /// The usage since the last call, or `None` at the first. This call blocks.
+    /// Returns the usage since the previous call, or `None` on the first call. This call blocks.
     pub(super) fn sample(&mut self, running: &[Arc<ContainerInfo>], at_s: u64) -> Option<Sample> {
         let instant = Instant::now();
         let time = SystemTime::now().into();

@@ -23,7 +23,7 @@ pub struct Query {
     pub span: Span,
 }
 
-/// Whose usage is wanted.
+/// Selects the objects whose usage is reported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Select {
     /// Only the machine's totals, as its share of the cluster's usage.
@@ -77,7 +77,7 @@ impl Span {
         (step < self.points()).then_some(step)
     }
 
-    /// The time at which `steps` steps have passed.
+    /// Returns the time that is `steps` steps after the start of the span.
     pub(crate) fn after(self, steps: usize) -> u64 {
         self.start_s.saturating_add(steps as u64 * u64::from(self.step_s))
     }
@@ -86,7 +86,7 @@ impl Span {
         self.points.min(POINTS_MAX) as usize
     }
 
-    /// Its first and its last second.
+    /// Returns the start and end time of the span, in seconds.
     pub(crate) fn bounds(self) -> (u64, u64) {
         (self.start_s, self.after(self.points()))
     }
@@ -270,8 +270,8 @@ mod tests {
     use super::*;
     use crate::usage::sample::Values;
 
-    /// Ten seconds in which the machine has used 1,000 of everything, and each container its
-    /// number.
+    /// Returns a ten-second sample in which the machine's CPU and memory usage are 1,000, and each
+    /// container's are the number given with its name.
     fn sample(at_s: u64, containers: &[(&str, u64)]) -> Sample {
         let values = |it| Values { milli_cpus: it, memory_bytes: it, ..Values::default() };
         let containers = containers.iter().map(|(name, it)| (Subject::named(name), values(*it)));
@@ -294,7 +294,7 @@ mod tests {
             sample(100, &[("web.1.a", 999)]),
             sample(110, &[("web.1.a", 10), ("web.2.b", 20)]),
             sample(120, &[("web.1.c", 50)]),
-            // The daemon was away for the first half of this step.
+            // The daemon was not running for the first half of this step.
             sample(140, &[("web.1.c", 8)]),
             sample(150, &[]),
             sample(190, &[("web.1.c", 999)]),

@@ -54,13 +54,14 @@ impl RegistryAuth {
         }
         let config =
             GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
-        // Docker's client uses the URL-safe alphabet, bollard the other one.
+        // Try both base64 alphabets: Docker's client uses the URL-safe one, and bollard the
+        // standard one.
         let bytes = GeneralPurpose::new(&base64::alphabet::URL_SAFE, config)
             .decode(header)
             .or_else(|_| GeneralPurpose::new(&base64::alphabet::STANDARD, config).decode(header))
             .map_err(|_| AuthHeaderError("it is not base64"))?;
         let fields: Option<Header> = serde_json::from_slice(&bytes)
-            .map_err(|_| AuthHeaderError("it holds no JSON object"))?;
+            .map_err(|_| AuthHeaderError("it does not contain a JSON object"))?;
         let fields = fields.unwrap_or_default();
         let given = |field: Option<String>| field.filter(|text| !text.is_empty());
         if let Some(token) = given(fields.registrytoken) {

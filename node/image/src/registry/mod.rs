@@ -55,7 +55,7 @@ pub enum RegistryError {
     )]
     Denied {
         repository: String,
-        /// The registry's own words.
+        /// The error message that the registry sent.
         message: String,
     },
     #[error("failed to reach the registry `{registry}`")]
@@ -66,8 +66,8 @@ pub enum RegistryError {
     },
     /// The server answers, but without TLS.
     #[error(
-        "failed to reach the registry `{registry}` by https, but it answers by http: if that is intended, start the daemon with \
-         `--insecure-registry {registry}`"
+        "failed to reach the registry `{registry}` over https, but it responds over http: if that \
+         is intended, start the daemon with `--insecure-registry {registry}`"
     )]
     PlainHttp {
         registry: String,
@@ -88,7 +88,7 @@ pub enum RegistryError {
         #[source]
         err: RequestError,
     },
-    /// A blob of the image is not there.
+    /// The registry lacks one of the image's blobs.
     #[error("registry `{registry}` does not have the blob {digest}")]
     UnknownBlob { registry: String, digest: Digest },
     /// The received content does not match the request.
@@ -100,15 +100,15 @@ pub enum RegistryError {
     )]
     TooLarge { registry: String, digest: Digest, size: u64 },
     /// The transfer was interrupted too many times.
-    #[error("transfer from the registry `{registry}` broke off {retries} times")]
+    #[error("transfer from the registry `{registry}` was interrupted {retries} times")]
     Broken {
         retries: u32,
         registry: String,
-        /// The last reason.
+        /// The error that caused the last interruption.
         #[source]
         err: io::Error,
     },
-    /// Any other answer.
+    /// The registry responded with an error that no other variant covers.
     #[error("the registry `{registry}` refused the request")]
     Refused {
         registry: String,
@@ -137,7 +137,7 @@ pub(crate) struct Registry {
     retries_max: u32,
 }
 
-/// A manifest or index as the registry has it.
+/// A manifest or index, as it was fetched from the registry.
 pub(crate) struct Fetched {
     pub(crate) bytes: Bytes,
     pub(crate) digest: Digest,
@@ -162,7 +162,7 @@ impl Registry {
         Self::connect_host(options, reference.registry(), reference, auth.as_ref()).await
     }
 
-    /// Like [`Self::connect`], within `reach`.
+    /// Like [`Self::connect`], but contacts only the addresses that `reach` allows.
     pub(crate) async fn connect_within(
         reach: Reach,
         options: &ImageStoreOptions,
@@ -172,7 +172,8 @@ impl Registry {
         Self::connect(&ImageStoreOptions { reach, ..options.clone() }, reference, auth).await
     }
 
-    /// Credentials are for the registry itself, so a mirror gets none.
+    /// Connects to a mirror, and fetches the document that `reference` points to. No credentials
+    /// are sent, because they are meant for the registry itself.
     pub(crate) async fn connect_mirror(
         options: &ImageStoreOptions,
         mirror: &Mirror,
@@ -440,7 +441,7 @@ impl Registry {
         self.blob_from(digest, (0, total), sender, on_retry).await
     }
 
-    /// As [`Self::blob`], without the bytes before `offset`.
+    /// Like [`Self::blob`], but skips the bytes before `offset`.
     pub(crate) async fn blob_from(
         &self,
         digest: &Digest,
@@ -553,7 +554,7 @@ async fn is_insecure(options: &ImageStoreOptions, host: &str) -> bool {
     is_loopback(host) || settings.is_insecure(host).await
 }
 
-/// The mirrors that may have the image.
+/// Returns the mirrors that may have the image.
 pub(crate) fn mirrors(options: &ImageStoreOptions, reference: &Reference) -> Vec<Mirror> {
     match reference.registry() {
         "docker.io" => options.registries.borrow().mirrors.clone(),
@@ -584,7 +585,7 @@ async fn with_way_out(
     {
         return RegistryError::UnknownAuthority { registry, certs_dir: certs_dir.clone(), err };
     }
-    // A reply that is not TLS may be HTTP.
+    // If the server's reply was not TLS, the server may be speaking plain HTTP.
     let not_tls = matches!(err.tls(), Some(rustls::Error::InvalidMessage(_)));
     if !insecure
         && not_tls

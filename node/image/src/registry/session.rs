@@ -15,7 +15,7 @@ const TOKEN_BYTES_MAX: u64 = 256 << 10;
 
 pub(super) struct Session {
     client: Client,
-    /// `scheme://host[:port]`, and the path of a mirror.
+    /// `scheme://host[:port]`. For a mirror, this is followed by the mirror's path prefix.
     pub(super) origin: String,
     repository: String,
     /// Whether tokens are requested with push permission.
@@ -111,7 +111,7 @@ impl Session {
             found.map(|(_, value)| value.to_unescaped())
         };
         let realm =
-            parameter("realm").ok_or(RequestError::Invalid("the challenge has no realm"))?;
+            parameter("realm").ok_or(RequestError::Invalid("the auth challenge has no realm"))?;
         let mut query =
             parameter("service").map(|name| ("service", name)).into_iter().collect::<Vec<_>>();
         let scopes = self.scopes(url, &parameter("scope").unwrap_or_default());
@@ -157,7 +157,7 @@ impl Session {
         let pull = format!("repository:{}:pull", self.repository);
         let own = match url.path() {
             _ if self.pushes => Some(format!("{pull},push")),
-            // A login asks for `/v2/` itself, which needs access to no repository.
+            // These paths need no repository scope. A login, for example, requests `/v2/` itself.
             "/v2/" | "/v2/_catalog" | "/v1/search" => None,
             _ => Some(pull.clone()),
         };

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::process::{Child, Command};
 
-/// The request line and headers, in lower case.
+/// Reads the request line and headers, and returns them in lower case.
 async fn read_head(client: &mut TcpStream) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -24,8 +24,8 @@ async fn read_head(client: &mut TcpStream) -> String {
     head.to_lowercase()
 }
 
-/// Answers with the status and headers of `respond`. Returns its origin and all that it has
-/// received.
+/// Starts a server that responds with the status and headers that `respond` returns. Returns the
+/// server's origin, and a buffer that collects the request heads it receives.
 async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, Arc<Mutex<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let seen = Arc::new(Mutex::new(String::new()));
@@ -103,7 +103,8 @@ async fn a_proxy_gets_the_whole_url_of_a_plain_request() {
     assert!(seen.contains("proxy-authorization: basic "), "{seen}");
 }
 
-/// A registry on `dir/socket` with the self-signed certificate `dir/crt` for `registry.test`.
+/// Starts a registry on `dir/socket`, with the self-signed certificate `dir/crt` for
+/// `registry.test`.
 async fn tls_registry(dir: &Path) -> Child {
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out crt -subj /CN=test \
         -addext subjectAltName=DNS:registry.test -addext basicConstraints=CA:FALSE";

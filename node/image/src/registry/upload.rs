@@ -128,7 +128,7 @@ impl Registry {
         }
     }
 
-    /// One attempt to finish an upload.
+    /// Makes one attempt to finish an upload.
     async fn go_on(
         &self,
         upload: &mut Upload,
@@ -212,7 +212,7 @@ fn is_refusal(err: &RequestError) -> bool {
 
 fn location(asked: &Url, response: &Response<Incoming>) -> Result<Url, RequestError> {
     let text = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
-    resolve(asked, text.ok_or(RequestError::Invalid("it named no location for the upload"))?)
+    resolve(asked, text.ok_or(RequestError::Invalid("it did not return an upload location"))?)
 }
 
 /// How many bytes of an upload the registry has, according to its `Range` header. Registries write

@@ -25,8 +25,8 @@ pub struct SearchResult {
 }
 
 impl ImageStore {
-    /// Searches the registry of `place`. If the registry has no search service, its catalogue is
-    /// used instead.
+    /// Searches the registry that the reference `place` points to. If the registry has no search
+    /// service, its catalogue is used instead.
     pub async fn search(
         &self,
         place: &Reference,
@@ -53,7 +53,7 @@ impl ImageStore {
         Ok(found.map(|name| SearchResult { name, ..SearchResult::default() }).collect())
     }
 
-    /// The repositories of the registry of `place`.
+    /// Returns the repositories in the registry that the reference `place` points to.
     pub async fn catalogue(
         &self,
         place: &Reference,
@@ -181,7 +181,7 @@ async fn list(
         let body = read_body(response, bytes_left).await?;
         bytes_left -= body.len() as u64;
         let body: Value = serde_json::from_slice(&body)
-            .map_err(|_| RequestError::Invalid("its answer is not JSON"))?;
+            .map_err(|_| RequestError::Invalid("its response is not JSON"))?;
         items.extend(body[field].as_array().into_iter().flatten().cloned());
         let Some(next) = next else { return Ok(items) };
         url = next;

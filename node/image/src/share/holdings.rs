@@ -33,7 +33,8 @@ impl ImageStore {
         self.inner.changed.subscribe()
     }
 
-    /// The listed images. If there are too many, those without a name are left out first. Blocks.
+    /// Returns the images in the image list. If there are too many, those without a name are left
+    /// out first. Blocks.
     pub fn holdings(&self) -> Vec<HeldImage> {
         let index = self.inner.index();
         let mut names: BTreeMap<&Digest, Vec<&Reference>> = BTreeMap::new();

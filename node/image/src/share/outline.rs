@@ -27,7 +27,8 @@ pub enum Purpose {
 /// digest.
 #[derive(Debug, Clone)]
 pub struct Outline {
-    /// Indexes from the top down, the manifest, the configuration.
+    /// The raw documents, in this order: the indexes from the top down, the manifest, and the
+    /// configuration.
     pub(super) documents: Vec<(Digest, Vec<u8>)>,
     pub(super) manifest: Digest,
     pub(super) id: Digest,
@@ -64,7 +65,7 @@ impl Outline {
         self.documents.iter().map(|(_, bytes)| bytes.clone()).collect()
     }
 
-    /// Lowest first.
+    /// Returns the image's layers, lowest first.
     pub fn layers(&self) -> &[Layer] {
         &self.layers
     }

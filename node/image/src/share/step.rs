@@ -13,7 +13,8 @@ use tokio::io::AsyncRead;
 #[derive(Debug)]
 pub struct Step {
     pub created: Timestamp,
-    /// The layer that it adds. Its blob is in this node's store, and its digests are verified.
+    /// The layer that the step adds. Its blob is in this node's store, and its digests are
+    /// verified.
     pub layer: Option<Layer>,
     /// Keeps the blob of `layer` in the store.
     pub lease: Option<ImageLease>,
@@ -23,8 +24,8 @@ pub struct Step {
 pub type StepLookup = Box<dyn Fn(Digest) -> BoxFuture<'static, Option<Step>> + Send + Sync>;
 
 impl ImageStore {
-    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. The layer is
-    /// removed together with the build cache.
+    /// Unpacks the layer of a build step on top of the layers `below`, on which the caller must
+    /// hold a lease. The new layer is removed together with the build cache.
     ///
     /// # Errors
     /// [`CreateError`].

@@ -104,7 +104,7 @@ impl Part {
         *self.whole.borrow()
     }
 
-    /// The file, to read what has been written.
+    /// Returns the temporary file, so that the bytes written so far can be read.
     pub fn file(&self) -> &File {
         &self.file
     }
@@ -155,7 +155,7 @@ impl ImageStore {
 }
 
 impl Intake {
-    /// The image.
+    /// Returns the outline of the image that is being received.
     pub fn outline(&self) -> &Outline {
         &self.outline
     }
@@ -246,7 +246,7 @@ impl Intake {
                     let alone = inner.layer_lock(&chain).lock_owned().await;
                     let commit = shoal_spawn::spawn_blocking(move || {
                         let _alone = alone;
-                        // This syncs the part as well.
+                        // Committing the layer also syncs the part's file to disk.
                         inner.content.commit_layer(staged, &chain, &below)?;
                         let path = inner.content.blob_path(&part.blob);
                         match std::fs::hard_link(&part.path.0, &path) {

@@ -1,4 +1,4 @@
-//! Loading and importing.
+//! Tests of loading and importing image archives.
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, gzip, oci_layout};
 use shoal_image::{Import, ProgressSink, Reference, sha256};

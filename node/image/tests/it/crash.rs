@@ -1,4 +1,4 @@
-//! kill -9 in the middle, and a disk that is full.
+//! Tests of the image store when its process is killed in mid-operation, and when the disk is full.
 
 use crate::fixture::{Fixture, Tar, chain, names, options};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -11,7 +11,8 @@ use tokio::io::AsyncReadExt;
 
 const CHILD_ROOT: &str = "SHOAL_IMAGE_TEST_CHILD";
 
-/// Not a test of its own: the process that `a_killed_unpack_leaves_nothing` kills.
+/// A helper, not a real test: `a_killed_unpack_leaves_nothing` runs this as a child process, and
+/// kills it.
 #[tokio::test]
 async fn child_that_unpacks_without_end() {
     let Ok(root) = std::env::var(CHILD_ROOT) else {

@@ -55,7 +55,8 @@ fn read(mut tar: &[u8]) -> io::Result<Vec<(Entry, Vec<u8>)>> {
     Ok(entries)
 }
 
-/// The empty file `f` in GNU's format, with other bytes at these places of its header.
+/// Parses a GNU tar entry for the empty file `f`, after overwriting its header at each of these
+/// offsets with the given bytes.
 fn patched(patches: &[(usize, &[u8])]) -> Entry {
     let mut tar = Tar::new().file("f", b"").finish();
     for (at, bytes) in patches {

@@ -1,4 +1,4 @@
-//! Makes small images: tars entry by entry, docker archives, OCI layouts.
+//! Builds small test images: tar files entry by entry, Docker archives, and OCI layouts.
 
 use shoal_image::{ImageStore, ImageStoreOptions, sha256};
 pub(crate) use shoal_model::primitives::error::chain;
@@ -23,7 +23,7 @@ impl Fixture {
         Self::with(ImageStoreOptions { limits, ..ImageStoreOptions::default() })
     }
 
-    /// Tries a broken transfer again only once.
+    /// Creates a store that retries an interrupted transfer only once.
     pub(crate) fn impatient() -> Self {
         let options = ImageStoreOptions::default();
         options.registries.send_modify(|settings| settings.retries_max = Some(1));
@@ -49,7 +49,7 @@ impl Fixture {
         Ok(rootfs.lower[0].canonicalize()?)
     }
 
-    /// Nothing half made and nothing unreferenced: only the files of the images in the list.
+    /// Asserts that the store contains no temporary files, snapshots, blobs or layer links.
     pub(crate) fn assert_empty(&self) {
         for dir in ["tmp", "snapshots", "blobs/sha256", "l"] {
             assert_eq!(names(&self.root().join(dir)), Vec::<String>::new(), "{dir}");

@@ -1,4 +1,4 @@
-//! Images that claim the diff ids of another image for blobs of their own.
+//! Tests with forged images, which declare another image's diff ids but supply different blobs.
 
 use crate::fixture::{Fixture, Tar, chain, config, docker_archive, gzip, options};
 use serde_json::{Value, json};
@@ -20,7 +20,8 @@ impl Layout {
         entry
     }
 
-    /// Its configuration names the layer `honest`, and its blob holds `content`.
+    /// Adds an image whose configuration declares the diff id of the layer `honest`, while its
+    /// layer blob contains `content`.
     fn image(&mut self, platform: &Platform, content: &[u8]) -> Value {
         let mut settings: Value = serde_json::from_slice(&config(&[layer(b"honest")])).unwrap();
         let machine = shoal_image::machine_of(platform);

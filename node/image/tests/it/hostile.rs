@@ -1,4 +1,4 @@
-//! Archives that mean harm: each is a clear error, and nothing of it remains.
+//! Tests with malicious archives. Each must fail with a clear error, and leave no files behind.
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, gzip};
 use proptest::prelude::*;
@@ -29,12 +29,8 @@ async fn paths_that_climb_out_are_refused() {
         "points outside the layer",
     )
     .await;
-    refused(
-        Tar::new().hard_link("l", "/etc/passwd").finish(),
-        none,
-        "which the layer does not have",
-    )
-    .await;
+    refused(Tar::new().hard_link("l", "/etc/passwd").finish(), none, "which is not in the layer")
+        .await;
 }
 
 #[tokio::test]
@@ -97,7 +93,7 @@ async fn bounds_hold() {
     let total = UnpackLimits { total_bytes_max: 1 << 20, ..UnpackLimits::default() };
     let bomb = gzip(&Tar::new().file("zeros", &vec![0; 2 << 20]).finish());
     refused(bomb, total, "more bytes than the limit of 1048576").await;
-    // The bomb may hide behind the end of the archive as well.
+    // A decompression bomb may also follow the archive's end marker.
     let mut trailing = Tar::new().file("f", b"x").finish();
     trailing.resize(2 << 20, 0);
     refused(gzip(&trailing), total, "more bytes than the limit").await;
@@ -155,8 +151,8 @@ async fn a_device_number_is_never_read_as_another() {
     }
 }
 
-/// A copy between containers reads entries and writes them again. Their data must not turn into
-/// headers on the way.
+/// A copy between containers reads tar entries and writes them again. An entry's data must never be
+/// reinterpreted as tar headers in that process.
 #[tokio::test]
 async fn only_a_file_has_data() {
     let hidden = Tar::new().file("hidden", b"x").finish();
@@ -190,7 +186,7 @@ async fn a_layer_that_is_not_the_configured_one_is_refused() {
     assert!(fixture.store.list().is_empty());
 }
 
-/// Entries made of few names, so that they collide all the time.
+/// Generates archives whose entries share a few names, so that their paths collide often.
 fn any_tar() -> impl Strategy<Value = Vec<u8>> {
     let name = prop::sample::select(vec![
         "a",

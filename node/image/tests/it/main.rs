@@ -1,5 +1,5 @@
-//! The image store against the real kernel, real archives and a real registry. Unpacking sets
-//! owners and makes devices, so that these tests need root.
+//! Tests of the image store against the real kernel, real archives and a real registry. They need
+//! root, because unpacking sets file owners and creates device nodes.
 
 #![expect(clippy::unwrap_used, reason = "a test that can't go on says where")]
 

@@ -44,7 +44,8 @@ impl Message {
 
     fn read(stream: &TcpStream) -> Option<Self> {
         let mut stream = BufReader::new(stream);
-        // TLS is not spoken here.
+        // This server does not support TLS, so give up unless the first byte can start an HTTP
+        // message.
         stream.fill_buf().ok()?.first().filter(|first| first.is_ascii_uppercase())?;
         let mut lines = (&mut stream).lines().map_while(Result::ok).take_while(|l| !l.is_empty());
         let line = lines.next()?;
@@ -74,7 +75,8 @@ pub(crate) struct Meddler {
 }
 
 impl Meddler {
-    /// Where `meddle` returns nothing, the connection is closed without an answer.
+    /// Starts the server. If `meddle` returns `None` for a request, the connection is closed
+    /// without a response.
     pub(crate) fn start(
         registry: &str,
         meddle: impl Fn(Message, Forward<'_>) -> Option<Message> + Send + Sync + 'static,

@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-/// A store with an image whose layers are not compressed. The first has three blocks.
+/// Creates a store with an image whose layers are not compressed. The first layer spans three
+/// blocks.
 async fn home_made() -> (Fixture, Image) {
     with_image(Fixture::new()).await
 }
@@ -63,14 +64,14 @@ fn honest(request: Message, forward: Forward<'_>) -> Option<Message> {
     Some(forward(request))
 }
 
-/// True at its first call.
+/// Returns a closure that returns `true` only the first time it is called.
 fn once() -> impl Fn() -> bool + Send + Sync {
     let is_first = AtomicBool::new(true);
     move || is_first.swap(false, Ordering::Relaxed)
 }
 
-/// Puts an index for this machine, s390x and riscv64 into the registry. Returns it and its
-/// manifests.
+/// Pushes an index with manifests for this machine's platform, s390x and riscv64. Returns the
+/// digests of the index and of the manifests.
 fn three_platforms(registry: &Registry, name: &str) -> (Digest, Vec<Digest>) {
     let repository = Repository { host: &registry.host, name, user: None };
     let own = Platform::of_this_binary().architecture;
@@ -224,8 +225,9 @@ async fn a_broken_upload_goes_on_where_the_registry_says() {
             *arrived.lock() = Some(forward(request.clone().with_body(&request.body[..1_500_000])));
             return None;
         }
-        // Debian's registry reports an upload's progress only at the `Location` of its last answer.
-        // The client has not seen that answer, so its request is sent there for it.
+        // Debian's registry reports an upload's progress only at the `Location` of its last
+        // response. The client never received that response, so rewrite its status request to use
+        // that location.
         let arrived = arrived.lock().clone().filter(|_| request.is("GET", "/uploads/"));
         let Some(arrived) = arrived else { return Some(forward(request)) };
         Some(forward(Message {
@@ -291,7 +293,8 @@ fn wrong_digest(request: Message, forward: Forward<'_>) -> Option<Message> {
     Some(forward(request).with("docker-content-digest", &sha256("other").to_string()))
 }
 
-/// A registry that is honest but for the requests that match.
+/// Starts a server in front of `registry` that applies `fault` to the requests with this method and
+/// path, and forwards all others unchanged.
 fn faulty(
     registry: &Registry,
     (method, path): (&'static str, &'static str),
@@ -308,9 +311,9 @@ async fn a_push_to_a_registry_that_lies_or_resets_fails_with_the_reason() {
     let (fixture, image) = with_image(Fixture::impatient()).await;
     let cases: [(_, Fault, _); 7] = [
         (("PATCH", ""), circle, "too many redirects"),
-        (("PATCH", ""), |_, _| None, "broke off 1 times"),
+        (("PATCH", ""), |_, _| None, "was interrupted 1 times"),
         (("PATCH", ""), |_, _| Some(Message::answer(413, &[])), "413"),
-        (("POST", ""), |_, _| Some(Message::answer(202, &[])), "no location"),
+        (("POST", ""), |_, _| Some(Message::answer(202, &[])), "not return an upload location"),
         (("PUT", "/uploads/"), wrong_digest, "does not match"),
         (("PUT", "/manifests/"), wrong_digest, "does not match"),
         (("HEAD", ""), |_, _| Some(Message::answer(200, &[])), "blob unknown"),
@@ -327,7 +330,7 @@ async fn a_push_to_a_registry_that_lies_or_resets_fails_with_the_reason() {
     assert!(chain(&damaged.unwrap_err()).contains("is damaged"));
 }
 
-/// Changes the manifest of a response, with a digest that fits.
+/// Sets one JSON value in the manifest of a response, and updates the response's digest to match.
 fn edited(response: Message, pointer: &str, value: Value) -> Option<Message> {
     let mut manifest: Value = serde_json::from_slice(&response.body).unwrap();
     *manifest.pointer_mut(pointer).unwrap() = value;
@@ -350,7 +353,7 @@ async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
     let cases: [(_, Fault, _); 10] = [
         (manifest, circle, "too many redirects"),
         (blob, circle, "too many redirects"),
-        (blob, |_, _| None, "broke off 1 times"),
+        (blob, |_, _| None, "was interrupted 1 times"),
         (manifest, wrong_digest, "does not match"),
         (blob, |r, f| Some(f(r).with_body(&[b' '; 9000])), "does not match"),
         (manifest, |r, f| edited(f(r), "/layers/0/size", 1000.into()), "more than the 1000 bytes"),
@@ -383,8 +386,8 @@ async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
     assert_eq!(pull(&fixture, &name).await.unwrap().id, image.id);
 }
 
-/// Runs `work`, and lets ten minutes pass when the registry falls silent. It wakes when `work` is
-/// over.
+/// Runs `work` against a registry that hangs on the first matching `request`, and advances the
+/// clock by ten minutes once it hangs. The hung request is released when `work` has finished.
 async fn with_stall<T>(
     registry: &Registry,
     request: (&'static str, &'static str),
@@ -424,7 +427,8 @@ async fn a_stalled_transfer_is_given_up_and_tried_again() {
         .await;
 }
 
-/// Wants the scopes that the distribution specification names. A token is its scopes.
+/// Simulates token authentication, requiring the scopes that the distribution specification
+/// defines. A token is simply the list of its scopes.
 fn with_tokens(request: Message, forward: Forward<'_>) -> Option<Message> {
     let (path, query) = request.path().split_once('?').unwrap_or((request.path(), ""));
     let form =

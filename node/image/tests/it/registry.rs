@@ -33,8 +33,8 @@ impl Drop for Registry {
 impl Registry {
     pub(crate) async fn start(auth: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // Bound, so no other test gets the port. It never listens, so the registry may bind it too,
-        // and alone answers.
+        // Reserve a port by binding it, so that no other test gets it. This socket never listens,
+        // so the registry can bind the same port and receives all connections.
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -77,7 +77,8 @@ impl Registry {
             .join("data")
     }
 
-    /// Pushes an image and an index that has it for this machine; returns the digest of the index.
+    /// Pushes an image, and an index that lists it for this machine's platform. Returns the digest
+    /// of the index.
     pub(crate) fn push(&self, name: &str, layers: &[Vec<u8>], user: Option<&str>) -> Digest {
         let repository = Repository { host: &self.host, name, user };
         let config =
@@ -107,7 +108,8 @@ impl Registry {
     }
 }
 
-/// Forwards to a registry; cuts a connection after `cut_after` bytes of answers, `cuts` times.
+/// A TCP proxy in front of a registry. It closes a connection after `cut_after` bytes of responses,
+/// and does so `cuts` times.
 struct Proxy {
     host: String,
     cuts: Arc<AtomicI64>,
@@ -240,7 +242,7 @@ async fn a_transfer_that_always_breaks_gives_up() {
     let proxy = Proxy::start(registry.host.clone(), 20_000, i64::MAX).await;
     let fixture = Fixture::new();
     let err = pull(&fixture, &reference(&proxy.host, "web")).await.unwrap_err();
-    assert!(chain(&err).contains("broke off 5 times"), "{}", chain(&err));
+    assert!(chain(&err).contains("interrupted 5 times"), "{}", chain(&err));
     assert!(err.is_retryable());
     fixture.store.collect_garbage().await.unwrap();
     fixture.assert_empty();
@@ -346,8 +348,8 @@ async fn credentials_open_a_closed_registry() {
 pub(crate) const BASIC: &str = "Basic dXNlcjpteVBhc3N3b3Jk";
 const TOKEN: &str = "a-token-for-pulls";
 
-/// In front of an open registry: admits clients with a token, and issues tokens to clients with the
-/// password.
+/// Starts a server in front of a registry without authentication. It admits clients that have a
+/// token, and issues tokens to clients that have the password.
 async fn token_server(target: String, tokens: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let host = listener.local_addr().unwrap().to_string();
@@ -369,7 +371,7 @@ async fn serve_with_tokens(mut client: TcpStream, target: &str, own: &str, token
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         match client.read_u8().await {
-            // The beginning of TLS, which is not spoken here.
+            // This byte starts a TLS handshake, which this server does not support.
             Ok(0x16) if head.is_empty() => return,
             Ok(byte) => head.push(byte),
             Err(_) => return,
@@ -407,7 +409,7 @@ async fn serve_with_tokens(mut client: TcpStream, target: &str, own: &str, token
         let (line, rest) = head.split_once("\r\n").unwrap();
         let request = format!("{line}\r\nConnection: close\r\n{rest}");
         server.write_all(request.as_bytes()).await.unwrap();
-        // A client that has what it wants goes away.
+        // Errors are ignored, because the client may disconnect as soon as it has what it needs.
         drop(tokio::io::copy(&mut server, &mut client).await);
         return;
     } else {
@@ -454,7 +456,7 @@ async fn a_token_server_gives_tokens_for_the_right_password_only() {
     let image = pulled.await.unwrap();
     assert_eq!(image.layers.len(), 2);
     assert!(tokens.load(Ordering::Relaxed) >= 1);
-    // A token in hand needs no password.
+    // A client that already has a bearer token can pull without a password.
     let other = Fixture::new();
     let auth = Some(RegistryAuth::Bearer(TOKEN.to_owned()));
     let pulled = other.store.pull(&name, &platform, auth, ProgressSink::none());

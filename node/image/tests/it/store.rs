@@ -1,4 +1,4 @@
-//! Names, leases, removal, damage, and starting again.
+//! Tests of names, leases and removal, and of reopening the store after damage.
 
 use crate::fixture::{Fixture, Tar, chain, docker_archive, options};
 use shoal_image::{Image, ImageStore, OpenError, ProgressSink, Reference, Removed};
@@ -117,7 +117,8 @@ async fn a_damaged_list_is_put_aside_and_made_anew() {
             std::fs::remove_file(&before).unwrap();
         }
         let store = ImageStore::open(options(dir.path())).unwrap();
-        // Names are in the list alone: without an older one, what is left is the image itself.
+        // Names are stored only in the image list. With no older copy of the list, the image is
+        // recovered without its names.
         let images = store.list();
         assert_eq!(images.len(), 1);
         assert_eq!((&images[0].id, &images[0].repo_tags), (&id, &vec![]));
@@ -126,7 +127,7 @@ async fn a_damaged_list_is_put_aside_and_made_anew() {
     let store = ImageStore::open(options(dir.path())).unwrap();
     let aside = store.damaged_lists().unwrap();
     assert_eq!(aside.len(), 4, "{aside:?}");
-    // With the older list its names come back.
+    // If an older copy of the list exists, the names in that copy are recovered.
     store.tag(&id, &"web:1".parse().unwrap()).await.unwrap();
     store.tag(&id, &"web:2".parse().unwrap()).await.unwrap();
     drop(store);

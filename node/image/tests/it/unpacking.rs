@@ -61,7 +61,7 @@ async fn metadata_of_every_kind_of_file_is_kept() {
     assert_eq!((null.rdev(), null.mode() & 0o777), (nix::sys::stat::makedev(1, 3), 0o666));
     assert!(root.join("pipe").symlink_metadata().unwrap().file_type().is_fifo());
     assert_eq!(std::fs::read(root.join(&long)).unwrap(), b"long");
-    // Filling `deep/` did not change its time.
+    // Unpacking files into `deep/` must not have changed the directory's modification time.
     assert_eq!(root.join("deep").metadata().unwrap().mtime(), 1_000_000_000);
     assert_eq!(root.metadata().unwrap().permissions().mode() & 0o7777, 0o755);
 }
@@ -69,7 +69,8 @@ async fn metadata_of_every_kind_of_file_is_kept() {
 #[tokio::test]
 async fn file_capabilities_survive_the_owner() {
     let fixture = Fixture::new();
-    // Version 2, effective, CAP_NET_RAW permitted.
+    // A file capability in format version 2, with the effective flag set and `CAP_NET_RAW`
+    // permitted.
     let capability: &[u8] = &[1, 0, 0, 2, 0, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut header = Tar::header(EntryType::Regular, 0o755);
     header.set_uid(7);

@@ -1,5 +1,5 @@
-//! Starts the proxies and their backend. Each rival keeps its connections to the backend, and
-//! writes no log.
+//! Starts the proxies and their backend. Each competing proxy is configured to reuse its backend
+//! connections, and to write no log.
 
 use crate::process::{self, Process, ReservedPort};
 use shoal_model::ServiceId;
@@ -59,7 +59,7 @@ pub(crate) fn backend(dir: &Path) -> Contender {
     program(dir, "nginx", "nginx -p . -e stderr -c FILE", NGINX, 0)
 }
 
-/// The example `serve` of this commit.
+/// Returns the path of the example `serve`, as built from this commit.
 fn own_build() -> PathBuf {
     std::env::current_exe().unwrap().with_file_name("serve")
 }
@@ -88,7 +88,7 @@ pub(crate) fn all(dir: &Path, backend: &Contender) -> Vec<Contender> {
     ]
 }
 
-/// Each route has a host, a service and a certificate of its own.
+/// Starts Shoal's proxy with `routes` routes, each with its own host, service and certificate.
 fn shoal(
     name: &'static str,
     program: &Path,
@@ -114,7 +114,8 @@ fn shoal(
     Contender { name, process, port }
 }
 
-/// Runs `line` in `dir`, and waits until it answers for `shop.test`.
+/// Runs the command `line` in `dir`, and waits until the program responds to requests for
+/// `shop.test`.
 fn program(dir: &Path, name: &'static str, line: &str, settings: &str, backend: u16) -> Contender {
     let reserved = ReservedPort::new();
     let port = reserved.number();

@@ -1,7 +1,9 @@
-//! The proxy beside Caddy, Traefik and HAProxy: `cargo xtask bench proxy [ROUNDS [SERVE]]`.
+//! Benchmarks the proxy against Caddy, Traefik and HAProxy: `cargo xtask bench proxy [ROUNDS
+//! [SERVE]]`.
 //!
-//! All have the same certificate and the same nginx behind them, and take turns. The load shares
-//! the cores with them, so the figure that counts is the proxy's own CPU time.
+//! All proxies use the same certificate and the same nginx backend, and are measured in turn. The
+//! load generator shares the CPU cores with them, so the figure that matters is each proxy's own
+//! CPU time.
 //!
 //! `SERVE` is the example `serve` as another commit has built it. With it, only the two builds are
 //! compared, which shows the cost of a change.
@@ -82,7 +84,8 @@ fn compare_builds(dir: &Path, other: &Path, rounds: usize) {
     println!("CPU µs/request   this build  other build   difference   middle half of the rounds");
     for (protocol, flags) in PROTOCOLS {
         let round = |_| {
-            // Each round has new processes, since one may be lucky with its layout in memory.
+            // Start new processes in each round, because a process may be faster by chance due to
+            // its memory layout.
             let builds = contenders::builds(dir, other, &backend);
             builds.iter().for_each(|one| drop(load(one, flags, COMPARED_REQUESTS / 10, dir)));
             std::thread::scope(|scope| {
@@ -100,7 +103,7 @@ fn compare_builds(dir: &Path, other: &Path, rounds: usize) {
     }
 }
 
-/// The second of them is the median.
+/// Returns the three quartiles of `values`. The second is the median.
 fn quartiles(values: impl Iterator<Item = f64>) -> [f64; 3] {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -144,8 +147,8 @@ fn client(dir: &Path) -> Arc<ClientConfig> {
     roots.add(CertificateDer::from_pem_file(dir.join("site.crt")).unwrap()).unwrap();
     #[expect(deprecated, reason = "it is the only provider that we link")]
     let mut provider = rustls::crypto::ring::default_provider();
-    // Browsers offer this one. The provider's first choice is P-384, which would be most of what is
-    // measured.
+    // Use only X25519, which browsers offer. The provider prefers P-384, whose cost would dominate
+    // the measurement.
     provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
     let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_safe_default_protocol_versions().unwrap();

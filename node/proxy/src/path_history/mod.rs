@@ -73,7 +73,7 @@ pub(crate) struct PathHistory(Mutex<Paths>);
 
 #[derive(Default)]
 struct Paths {
-    /// Empty until the first success.
+    /// The sets of the path cache. Empty until the first successful request.
     sets: Vec<Vec<Entry>>,
     troubles: Vec<Trouble>,
 }
@@ -269,7 +269,7 @@ mod tests {
     use super::Outcome::{Failed, Refused, Served};
     use super::*;
 
-    /// Five clients send the request.
+    /// Records the request `line` with this outcome, once for each of five clients.
     fn ask(history: &PathHistory, line: &str, version: u64, outcome: Outcome) {
         let (asked, at) = (Asked::of(line), Instant::now());
         (0..5).for_each(|client| history.note(&asked, Ending { outcome, client, version, at }));

@@ -1,5 +1,5 @@
-//! Generated traffic, from fixed seeds, through the proxies' histories and the leader's rule: what
-//! must be reported, and above all what must not.
+//! Runs generated traffic, from fixed seeds, through the proxies' path histories and the leader's
+//! alarm rule. Checks that broken paths are reported, and above all that there are no false alarms.
 
 use super::Outcome::{Failed, Refused, Served};
 use super::{Ending, Outcome, PathHistory};
@@ -11,10 +11,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
 const SEEDS: u32 = 10;
-/// So many requests go to each version.
+/// The number of requests that each version receives before the next release.
 const RELEASE_EVERY: u32 = 300;
 
-/// One quiet path, behind the proxies of some nodes.
+/// A simulated site with one low-traffic path, served by the proxies of several nodes.
 struct Site {
     proxies: Vec<PathHistory>,
     route: RouteKey,
@@ -45,8 +45,8 @@ impl Site {
         !broken_paths(&Vec::from_iter(self.proxies.iter().map(report))).is_empty()
     }
 
-    /// Customers send requests, of which `percent` end `badly`. Returns after how many of them the
-    /// path has counted as broken.
+    /// Sends requests from random clients, of which `percent` percent have the outcome `badly`.
+    /// Returns the number of requests after which the path counted as broken.
     fn alarms(&mut self, requests: u32, percent: u32, badly: Outcome) -> usize {
         let alarming = (0..requests).filter(|_| {
             let client = self.roll(200);
@@ -57,7 +57,8 @@ impl Site {
     }
 }
 
-/// Sites whose proxies have learnt that `percent` of the path's requests end `badly`.
+/// Returns one site per seed, whose proxies have already seen `percent` percent of the path's
+/// requests end with the outcome `badly`.
 fn sites(percent: u32, badly: Outcome) -> impl Iterator<Item = Site> {
     (0..SEEDS).map(move |seed| {
         let mut site = Site {

@@ -1,4 +1,4 @@
-//! Other people's clients and conformance checkers. `cargo xtask long` installs them.
+//! Tests with third-party clients and conformance checkers. `cargo xtask long` installs them.
 
 use crate::process::Process;
 use crate::site::{Site, Tasks, echo};
@@ -6,7 +6,8 @@ use crate::streams::{CHUNKED, web_socket};
 use crate::wire::until;
 use std::process::{Command, Stdio};
 
-/// What a command prints. It runs beside `site.crt`, and `PORT` is that of HTTPS.
+/// Runs a shell command, and returns its output. It runs in the directory of `site.crt`, with
+/// `PORT` set to the proxy's HTTPS port.
 fn output(site: &Site, line: &str) -> String {
     let mut command = Command::new("sh");
     command.args(["-c", line]).env("PORT", site.https.to_string()).current_dir(site.dir.path());
@@ -71,8 +72,8 @@ mod long {
     #[test]
     fn testssl_finds_nothing_above_low() {
         let (mut site, tasks) = Site::echoing();
-        // These headers are the choice of a route's owner, and testssl counts their lack against
-        // the server.
+        // Set these headers on the route, because testssl reports their absence as a finding. The
+        // proxy leaves them to the route's owner.
         site.route("shop.test", tasks.port, |route| {
             let pairs =
                 [("Strict-Transport-Security", "max-age=31536000"), ("X-Frame-Options", "DENY")];

@@ -1,4 +1,5 @@
-//! One address that wants everything: connections, requests, and the floods of HTTP/2.
+//! Tests in which one address tries to exhaust the proxy with connections, requests and HTTP/2
+//! floods.
 
 use crate::frames::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, Frames, GO_AWAY, HEADERS, PING, RESET, SETTINGS,
@@ -19,15 +20,16 @@ fn open(stream: u32, flags: u8) -> Vec<u8> {
     frame(HEADERS, flags, stream, &block(&pseudo("POST", "/wait")))
 }
 
-/// Sends what `step` makes for 20,000 streams. The proxy must end the connection before the last.
+/// Sends the frames that `step` returns, for each of 20,000 streams. The proxy must close the
+/// connection before the last stream.
 fn assert_is_cut_off(start: &[u8], step: impl Fn(u32) -> Vec<u8>) {
     let tasks = waiting();
     let site = Site::new(tasks.port);
     let before = site.process.mebibytes("VmHWM");
     let mut frames = Frames::open(&site, 1);
     frames.0.send(start);
-    // The answer to a ping shows that the proxy has read all before it. Small batches stay below
-    // h2's own limit on streams that are reset before they were accepted.
+    // The reply to a ping shows that the proxy has read everything sent before the ping. Small
+    // batches stay below h2's own limit on streams that are reset before they were accepted.
     let mut survives = |batch: u32| {
         let steps = (0..10).flat_map(|at| step((batch * 10 + at) * 2 + 1));
         let is_within_head = start.get(4) == Some(&0);
@@ -79,7 +81,8 @@ fn empty_data_frames_end_the_connection() {
 fn a_small_block_does_not_unpack_to_a_large_head() {
     let (site, tasks) = Site::echoing();
     let mut frames = Frames::open(&site, 1);
-    // One header of 3,967 bytes enters the table, and each further byte repeats it.
+    // One header of 3,967 bytes is added to the HPACK dynamic table, and each further byte repeats
+    // that header.
     let entry = [&b"\x40\x01a\x7f\x80\x1e"[..], &[b'a'; 3_967], &[0xbe; 10_000]].concat();
     frames.0.send(frame(HEADERS, 5, 1, &[block(&pseudo("GET", "/")), entry].concat()));
     frames.outcome(1);

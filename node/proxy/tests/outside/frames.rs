@@ -1,4 +1,4 @@
-//! HTTP/2 by hand (RFC 9113), for what no library sends.
+//! A hand-written HTTP/2 client (RFC 9113), for sending frames that no library would send.
 
 use crate::site::{Site, tcp};
 use crate::wire::Wire;

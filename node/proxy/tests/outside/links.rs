@@ -11,7 +11,7 @@ use socket2::{SockFilter, SockRef};
 use std::io::{ErrorKind, Read};
 use std::net::{TcpListener, TcpStream};
 
-/// A task whose connections the test serves itself.
+/// Returns a listener and its port, so that the test itself can act as the task.
 fn listen() -> (TcpListener, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     SockRef::from(&listener).set_read_timeout(Some(WAIT_MAX)).unwrap();
@@ -19,7 +19,7 @@ fn listen() -> (TcpListener, u16) {
     (listener, port)
 }
 
-/// The next connection, after the head of its request.
+/// Accepts the next connection, and reads the head of its request.
 fn accept(listener: &TcpListener) -> (TcpStream, Wire) {
     let stream = listener.accept().unwrap().0;
     let mut wire = Wire::new(stream.try_clone().unwrap());
@@ -27,7 +27,7 @@ fn accept(listener: &TcpListener) -> (TcpStream, Wire) {
     (stream, wire)
 }
 
-/// An orderly close would keep a port of the proxy in TIME_WAIT.
+/// The reset matters because a graceful close would keep one of the proxy's ports in `TIME_WAIT`.
 #[test]
 fn a_connection_that_a_client_spoils_is_reset_and_an_idle_one_is_not() {
     let (listener, port) = listen();
@@ -91,8 +91,8 @@ fn an_upload_fails_once_its_machine_is_dead_and_not_while_that_still_answers() {
     client.send(request("POST", "/", "Content-Length: 1000000\r\n") + &"a".repeat(100_000));
     let (stream, _task) = accept(&listener);
     report_down(&mut site, port);
-    // These are the proxy's checks. Together they take longer than the time that one check has for
-    // an answer.
+    // Accept the connections with which the proxy checks the task. Together, these checks take
+    // longer than the timeout of a single check.
     for _ in 0..6 {
         drop(listener.accept().unwrap());
     }
@@ -106,7 +106,7 @@ fn an_upload_fails_once_its_machine_is_dead_and_not_while_that_still_answers() {
 #[test]
 fn a_task_that_is_slow_to_read_is_not_taken_for_dead() {
     let tasks = Tasks::start(|head, wire| {
-        // The task's slowness is what is tested.
+        // This sleep simulates the slow task under test.
         std::thread::sleep(SHORT);
         echo(head, wire)
     });

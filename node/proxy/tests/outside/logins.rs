@@ -1,5 +1,5 @@
-//! One client's login never counts for another: neither by a connection to a task, nor by a forged
-//! header.
+//! Tests that one client's login never applies to another, whether through a shared connection to a
+//! task or through a forged header.
 
 use crate::process::service;
 use crate::site::{Site, Tasks, echo, get, request};

@@ -1,8 +1,7 @@
 //! The proxy as clients and tasks see it: the example `serve` in a process of its own, on loopback.
 //!
-//! Clients and tasks read and write bytes themselves, so that they can send what no library would,
-//! and see exactly what arrives. The tests in the modules `ci` and `long` need other people's
-//! programs.
+//! Clients and tasks read and write raw bytes, so that they can send what no library would, and see
+//! exactly what arrives. The tests in the modules `ci` and `long` need third-party programs.
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod clients;

@@ -152,7 +152,7 @@ fn basic_authentication_admits_only_its_users() {
     for user in ["bcrypt:", "bcrypt", ":", "nobody:secret"] {
         assert_eq!(login(&site, user), 401, "{user}");
     }
-    // A login that was remembered ends with its user.
+    // A cached login must stop working once its user is removed.
     site.route("shop.test", tasks.port, |route| route.htpasswd = Some(Redacted(String::new())));
     assert_eq!(login(&site, "bcrypt:secret"), 401);
     assert_eq!(tasks.heads().len(), 3);
@@ -249,7 +249,8 @@ fn a_cookie_that_forward_authentication_renews_reaches_the_client() {
     assert_eq!(answer.all("set-cookie"), ["session=new", "seen=1", "session="]);
     let caching = ["cache-control", "cdn-cache-control"].map(|name| answer.get(name));
     assert_eq!(caching, [Some("private, max-age=9"), None]);
-    // The old session may be void by now, so the new one also comes with an error.
+    // The renewed session cookie is sent with an error response too, because the old session may
+    // already be invalid.
     let failed = site.ask(request("POST", "/", ""));
     assert_eq!((failed.status(), failed.all("set-cookie")), (502, vec!["session=new", "seen=1"]));
 }
@@ -342,7 +343,7 @@ fn a_request_is_held_until_a_task_is_ready_but_not_for_ever() {
     site.route("shop.test/other", Tasks::start(echo).port, |_| {});
     let mut held = site.connect();
     held.send(request("POST", "/", "Content-Length: 3\r\n") + "pay");
-    // A whole later exchange gives the proxy the time to read the request.
+    // Complete another request first, so that the proxy has time to read the pending one.
     assert_eq!(site.ask(get("/other")).status(), 200);
     site.ready(tasks.port, &[2]);
     until("the request has reached the task", || !tasks.heads().is_empty());
@@ -362,7 +363,7 @@ fn a_held_request_follows_its_route_unless_the_guards_change() {
         wire.send(request("POST", path, "Content-Length: 3\r\n") + "pay");
         wire
     });
-    // A whole later exchange gives the proxy the time to read the requests.
+    // Complete another request first, so that the proxy has time to read the pending ones.
     assert_eq!(site.ask(get("/other")).status(), 200);
     site.route("shop.test", new.port, |_| {});
     site.route("shop.test/closed", new.port, |route| {

@@ -20,7 +20,7 @@ impl Drop for Process {
 }
 
 impl Process {
-    /// A line of `/proc/PID/status`, such as `VmRSS`.
+    /// Returns a field of `/proc/PID/status`, such as `VmRSS`, in MiB.
     pub(crate) fn mebibytes(&self, name: &str) -> f64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).unwrap();
         let line = status.lines().find(|line| line.starts_with(name)).expect("the process runs");
@@ -37,7 +37,7 @@ impl Process {
         (proxy, http.parse().unwrap(), https.parse().unwrap())
     }
 
-    /// Returns when the proxy serves `state`.
+    /// Sends `state` to the proxy, and waits until it is applied.
     pub(crate) fn serve(&mut self, state: &IngressState) {
         let bytes = shoal_model::codec::encode(state).unwrap();
         let input = self.0.stdin.as_mut().unwrap();
@@ -85,7 +85,7 @@ pub(crate) fn certificate(dir: &Path, name: &str, hosts: &[&str]) -> SiteCertifi
     SiteCertificate { chain: read("crt"), key: Redacted(read("key")) }
 }
 
-/// A route to the service that is named by its port.
+/// Returns a route to a service whose id and name are derived from `port`.
 pub(crate) fn route(port: u16) -> ProxyRoute {
     ProxyRoute {
         service_id: service(port),
@@ -103,7 +103,8 @@ pub(crate) fn service(port: u16) -> ServiceId {
     ServiceId::from_bits(u128::from(port))
 }
 
-/// Tasks at 127.0.0.N, for each of the numbers. Their node is named by the port too.
+/// Returns one task at 127.0.0.N for each N in `numbers`. The id of their node is derived from
+/// `port`.
 pub(crate) fn backends(port: u16, numbers: &[u8]) -> Backends {
     let task = |number: &u8| Backend {
         task_id: TaskId::from_bits(u128::from(port) << 8 | u128::from(*number)),

@@ -1,4 +1,4 @@
-//! The path for load balancers.
+//! Tests of the readiness endpoint for load balancers.
 
 use crate::site::{Site, get, tcp};
 use crate::wire::Wire;

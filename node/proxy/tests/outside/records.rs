@@ -1,5 +1,5 @@
-//! The ids of requests, and the records of those that fail. The proxy runs in the test's process
-//! here, so that the test can take them.
+//! Tests of request ids and of the records of failed requests. The proxy runs inside the test's
+//! process here, so that the test can collect the records.
 
 use crate::process;
 use crate::site::{SHORT, Tasks, echo, get, request, tcp};
@@ -20,7 +20,8 @@ struct Recorded {
 }
 
 impl Recorded {
-    /// `ready` are the numbers of the route's tasks. Nothing listens at those above 3.
+    /// Starts the proxy with one route. `ready` lists the numbers of the route's tasks. Tasks with
+    /// a number above 3 don't listen.
     fn start(ready: &[u8], adjust: impl FnOnce(&mut ProxyRoute)) -> Self {
         Self::with_limits(ready, Limits { hold: SHORT, ..Limits::default() }, adjust)
     }
@@ -148,7 +149,7 @@ fn a_task_is_not_blamed_for_the_time_in_which_none_was_ready() {
     let limits = Limits { hold: 100 * SLOW_AFTER, ..Limits::default() };
     let site = Recorded::with_limits(&[], limits, |_| {});
     let mut wire = site.send(&get("/"));
-    // The wait is what makes the request slow.
+    // Wait long enough for the request to count as slow.
     sleep(SLOW_AFTER + SLOW_AFTER / 2);
     let mut state = site.state.clone();
     state.services.values_mut().for_each(|it| *it = process::backends(site.tasks.port, &[1]));

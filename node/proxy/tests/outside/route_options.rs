@@ -24,7 +24,7 @@ fn demand_login(route: &mut ProxyRoute) {
     route.htpasswd = Some(Redacted("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=".to_owned()));
 }
 
-/// Empty for the last chunk.
+/// Reads one chunk of a chunked body. The last chunk is empty.
 fn raw_chunk(wire: &mut Wire) -> Vec<u8> {
     let size = usize::from_str_radix(&wire.line().unwrap(), 16).unwrap();
     let chunk = wire.bytes(size).unwrap();
@@ -53,7 +53,7 @@ pub(crate) fn fetch(wire: &mut Wire, request: &str) -> Message {
     answer
 }
 
-/// The name in the hello of each connection.
+/// The server name (SNI) in the TLS hello of each connection.
 type Hellos = Arc<Mutex<Vec<Option<String>>>>;
 
 /// A task that speaks only HTTPS, with a certificate for another name. It ends the body of
@@ -129,8 +129,8 @@ fn request_headers_replace_the_clients_in_every_spelling() {
     let expected = [Some("guest"), None, None, Some("inner:81"), Some("shop.test")];
     assert_eq!(names.map(|name| seen.get(name)), expected);
 
-    // The leader refuses a route that sets `Transfer-Encoding`. A proxy that gets one all the same
-    // serves nobody on it.
+    // The leader rejects a route that sets `Transfer-Encoding`. If a proxy receives such a route
+    // anyway, it must deny all requests to it.
     site.route("shop.test", tasks.port, |route| {
         route.options.request_headers = with(&[("Transfer-Encoding", "chunked")]);
     });
@@ -162,7 +162,8 @@ fn cors_answers_preflights_before_the_login_and_grants_only_its_origins() {
     assert_eq!(granted(&preflight), ["https://app.test", "true"]);
     assert_eq!(preflight.get("access-control-allow-methods"), Some("PUT"));
     assert_eq!(preflight.get("access-control-allow-headers"), Some("x-a"));
-    // Nothing else passes the login, and a page can read that it was refused.
+    // Only a preflight bypasses authentication. Other requests are refused, with CORS headers so
+    // that a page can read the refusal.
     for (method, more) in [("OPTIONS", ""), ("GET", asks)] {
         let refusal = ask(method, "https://app.test", more);
         assert_eq!(refusal.status(), 401);

@@ -11,15 +11,16 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// All time limits of [`Site::impatient`].
+/// The value of every timeout in [`Site::impatient`].
 pub(crate) const SHORT: Duration = Duration::from_secs(2);
 
-/// The tasks of a service: one at each address of loopback, of which the state names some.
+/// The fake tasks of a service, each on its own loopback address. The proxy's state lists some of
+/// them.
 #[derive(Clone)]
 pub(crate) struct Tasks {
     pub(crate) port: u16,
-    /// The head of each request. The made-up header `task` has the last number of the task's
-    /// address.
+    /// The head of each received request. An added header `task` contains the last byte of the
+    /// receiving task's address.
     heads: Arc<Mutex<Vec<Message>>>,
 }
 
@@ -83,7 +84,7 @@ pub(crate) fn echo(head: &Message, wire: &mut Wire) -> Option<()> {
     Some(())
 }
 
-/// The head of a request to `shop.test`. Each line of `headers` has its end.
+/// Returns the head of a request to `shop.test`. Each line of `headers` must end with CRLF.
 pub(crate) fn request(method: &str, target: &str, headers: &str) -> String {
     format!("{method} {target} HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n")
 }
@@ -102,7 +103,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// All of `shop.test` leads to the first task at `port`.
+    /// Starts a proxy that routes all of `shop.test` to the first task at `port`.
     pub(crate) fn new(port: u16) -> Self {
         Self::with_args(port, &[])
     }
@@ -144,7 +145,7 @@ impl Site {
         });
     }
 
-    /// Names the ready tasks of a service. Nothing listens at numbers above 3.
+    /// Sets the ready tasks of a service. Tasks with a number above 3 don't listen.
     pub(crate) fn ready(&mut self, port: u16, numbers: &[u8]) {
         self.state.services.insert(process::service(port), process::backends(port, numbers));
         self.process.serve(&self.state);
@@ -172,7 +173,7 @@ impl Site {
         Wire::new(StreamOwned::new(self.session(host, protocol), stream))
     }
 
-    /// HTTPS from 127.0.0.`client`.
+    /// Opens an HTTPS connection from 127.0.0.`client`.
     pub(crate) fn connect_from(&self, client: u8) -> Wire {
         self.secure(tcp(client, self.https), "shop.test", "http/1.1")
     }
@@ -190,7 +191,7 @@ impl Site {
         wire.ask(get(target).replace("shop.test", host))
     }
 
-    /// Another client gets its own answer, whatever was tried before.
+    /// Asserts that an unrelated client still gets the correct response to its own request.
     #[track_caller]
     pub(crate) fn assert_serves_others(&self) {
         let answer = self.connect_from(99).ask(get("/innocent"));

@@ -1,4 +1,4 @@
-//! Clients and tasks that are slow: silence has a limit, and the total time has none.
+//! Tests with slow clients and tasks. Inactivity has a timeout, but the total duration has none.
 
 use crate::frames::{CONTINUATION, Frames, HEADERS, PING, SETTINGS, block, frame, pseudo};
 use crate::site::{SHORT, Site, Tasks, echo, get, request, tcp};
@@ -7,7 +7,8 @@ use crate::wire::{WAIT_MAX, Wire};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-/// Sends `piece` again and again, well within each limit on silence, until the proxy closes.
+/// Sends `start`, and then sends `piece` repeatedly, well within every inactivity timeout, until
+/// the proxy closes the connection.
 fn drip(what: &str, mut wire: Wire, start: &[u8], piece: &[u8]) {
     let begun = Instant::now();
     wire.send(start);
@@ -55,7 +56,8 @@ fn a_hello_in_many_records_is_read_like_any_other() {
     assert_eq!(wire.ask(get("/a")).body, "/a");
 }
 
-/// Tasks that never finish, and report when the proxy has let go of them.
+/// Starts tasks that never finish their response, and that report when the proxy disconnects from
+/// them.
 fn endless() -> (Tasks, Receiver<()>) {
     let (sender, released) = channel();
     let tasks = Tasks::start(move |head, wire| {

@@ -6,7 +6,8 @@ use crate::wire::Wire;
 
 const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\n";
 
-/// `/admin` is for another network only, and leads to the same tasks as the rest.
+/// Returns a site on which `/admin` is restricted to another network, but is served by the same
+/// tasks as all other paths.
 fn guarded(tasks: &Tasks) -> Site {
     let mut site = Site::new(tasks.port);
     site.route("shop.test/admin", tasks.port, |route| {
@@ -119,7 +120,8 @@ fn a_body_that_the_task_refuses_unread_answers_no_other_client() {
     let tasks = Tasks::start(|head, wire| {
         match head.target() {
             "/refused" => wire.answer(403, "", ""),
-            // It is slow, and answers only when the next request has come.
+            // The response to `/admin` is delayed until the next request arrives on this
+            // connection.
             "/admin" => wire.head().map(|_| wire.answer(200, "", "secret"))?,
             _ => echo(head, wire)?,
         }
@@ -207,7 +209,7 @@ fn no_spelling_of_a_path_passes_by_its_route() {
         }
     }
     assert!(passed.is_empty(), "{passed:#?}");
-    // This is no segment `..`, and stripping must not make it one.
+    // `open..` is not a `..` segment, and stripping the prefix `/open` must not turn it into one.
     assert_eq!(site.ask(get("/open../x")).body, "/open../x");
     for target in ["/administrator", "/a%20b?c=/../%2f&d", "/caf%C3%A9/", "/a/b.c/..d"] {
         assert_eq!(site.ask(get(target)).body, target);

@@ -45,11 +45,12 @@ fn each_target_of_a_connection_is_escaped_and_no_body_is() {
     let post = request("POST", "/q?a=b>1", &format!("Content-Length: {}\r\n", body.len()));
     for _ in 0..2 {
         assert_eq!(wire.ask(get("/q?query=up{job=\"a\"}")).body, "/q?query=up{job=%22a%22}");
-        // Each of these is a record of TLS, which the proxy reads separately.
+        // The head and the body are sent as separate TLS records, so the proxy reads them
+        // separately.
         wire.send(&post);
         assert_eq!(wire.ask(&body).body, format!("/q?a=b%3E1{body}"));
     }
-    // This one grows beyond what hyper reads at once.
+    // Once escaped, this target is larger than what hyper reads at once.
     let long = format!("/?{}", "<".repeat(15_000));
     assert_eq!(wire.ask(get(&long)).body, long.replace('<', "%3C"));
 }

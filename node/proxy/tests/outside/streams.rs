@@ -1,4 +1,4 @@
-//! What flows for long: WebSockets, event streams, and large bodies.
+//! Tests of long-lived transfers: WebSockets, event streams, and large bodies.
 
 use crate::frames::Frames;
 use crate::site::{Site, Tasks, echo, get, request, tcp};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Barrier};
 
 pub(crate) const CHUNKED: &str =
     "HTTP/1.1 200 X\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
-/// A client's frame with the text `hi` and a mask of zeros, and a server's.
+/// Two WebSocket frames with the text `hi`: a client's, with a mask of zeros, and a server's.
 pub(crate) const HI: (&[u8], &[u8]) = (b"\x81\x82\0\0\0\0hi", b"\x81\x02hi");
 
 /// The server of a WebSocket (RFC 6455) that sends short messages back.
@@ -63,7 +63,8 @@ fn a_change_of_routes_and_certificates_closes_no_connection() {
     assert_eq!(first.ask(get("/new/a")).body, "/a");
     second.request(1, "GET", "/new/b", &[], true);
     assert_eq!(second.outcome(1).unwrap(), "/b");
-    // This client knows only the new certificate.
+    // This client trusts only the new certificate, so its success shows that the proxy serves that
+    // certificate.
     site.assert_serves_others();
 }
 
@@ -113,7 +114,7 @@ fn a_body_that_is_cut_off_does_not_look_whole() {
     arrived(1);
     drop(wire);
     assert_eq!(uploads.recv_timeout(crate::wire::WAIT_MAX), Ok(None));
-    // A reset that names no error, and one that cancels.
+    // Reset one stream with the code `NO_ERROR` (0), and another with `CANCEL` (8).
     for (stream, code, count) in [(3, 0, 2), (5, 8, 3)] {
         use crate::frames::{DATA, RESET, frame};
         frames.request(stream, "POST", "/up", &[], false);
@@ -171,7 +172,8 @@ fn head_expect_and_old_clients_work() {
     assert!(wire.rest().ends_with("\r\n\r\n/last"));
 }
 
-/// nginx asks in HTTP/1.0 unless it is told otherwise, and would put the part into its cache.
+/// This matters because nginx uses HTTP/1.0 for upstream requests by default, and would cache a
+/// truncated response.
 #[test]
 fn a_client_without_chunks_can_tell_a_broken_answer_from_a_whole_one() {
     const LARGE_BYTES: usize = 4 << 20;

@@ -44,7 +44,8 @@ const PATHS: [&str; 16] = [
     "/api/x",
     "/hidden",
 ];
-/// The logins of `ann` and `bob`, a wrong one, and what forward authentication asks for.
+/// The credentials to try: none, those of `ann` and `bob`, a wrong password, and the token that
+/// forward authentication requires.
 const CREDENTIALS: [&str; 6] = [
     "",
     "",
@@ -65,8 +66,9 @@ fn evaluate(
     if theirs.get("task").is_none() {
         return Err("the proxy serves what Traefik refuses");
     }
-    // Between equal priorities Traefik chooses by chance, and a wildcard leads to the tasks of
-    // another case. A router that is closed and guards nothing may be left out.
+    // The chosen task is not compared in three cases. Traefik chooses at random between equal
+    // priorities, a wildcard host leads to the tasks of another test case, and a closed router that
+    // protects nothing may be omitted.
     let has_wildcard = translation.all_reports().any(|report| report.name.starts_with("*."));
     let is_left_out = translation
         .all_reports()
@@ -110,13 +112,13 @@ fn describe(case: &Case, translation: &Translation) -> String {
     format!("{labels:#?}\n{}", Vec::from_iter(reports.map(ToString::to_string)).join("\n"))
 }
 
-/// The id of a service ends with the number of its task.
+/// Returns every service with its id. The id's last digit is the number of the service's task.
 fn services(cases: &[Case]) -> impl Iterator<Item = (u16, &ServiceSpec)> {
     (1..).zip(cases).flat_map(|(case, found)| (case * 10 + 1..).zip(&found.services))
 }
 
-/// With the settings that an operator would give for this Traefik. The entry point `vpn` stays
-/// unknown.
+/// Translates the labels to routes, with the settings that an operator would use for this Traefik.
+/// The entry point `vpn` is left unconfigured.
 fn translate(cases: &[Case], file: &str) -> Translation {
     let settings = TraefikSettings {
         is_reviewed: true,
@@ -156,7 +158,7 @@ fn serve(site: &mut Site, translation: &Translation, auth_port: u16) {
 
 #[derive(Debug)]
 struct Request {
-    /// The last number of the client's address.
+    /// The last byte of the client's IP address.
     client: u8,
     is_tls: bool,
     method: &'static str,
@@ -180,7 +182,7 @@ impl Request {
 struct Client<'a> {
     site: &'a Site,
     host: &'a str,
-    /// For HTTP and for HTTPS.
+    /// The proxy's HTTP and HTTPS ports.
     ports: [u16; 2],
     wires: BTreeMap<(u8, bool), Wire>,
 }
@@ -212,7 +214,7 @@ struct Traefik {
     _ports: [ReservedPort; 4],
     http: u16,
     https: u16,
-    /// What Docker's API lists.
+    /// The service list that the fake Docker API returns.
     services: Arc<Mutex<String>>,
 }
 
@@ -251,8 +253,8 @@ impl Traefik {
         Self { _process: process, _ports: ports, http, https, services }
     }
 
-    /// Returns when Traefik serves these labels and its file on both ports. One more service tells
-    /// that in a header.
+    /// Waits until Traefik has loaded these labels and its configuration file, on both ports. An
+    /// extra marker service shows this by returning `round` in a header.
     fn read(&self, site: &Site, cases: &[Case], round: u64) {
         let round = round.to_string();
         let marker = [
@@ -288,7 +290,7 @@ impl Traefik {
     }
 }
 
-/// As much of Docker's API as Traefik's provider for Swarm asks for.
+/// Implements the part of Docker's API that Traefik's Swarm provider uses.
 fn docker_api(target: &str, services: &str) -> String {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let answer = match path.rsplit('/').next() {

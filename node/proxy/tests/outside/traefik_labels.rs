@@ -1,4 +1,5 @@
-//! Generates the labels of services, with the mistakes and the tricks that people's labels have.
+//! Generates Traefik labels for services, including the mistakes and tricks found in real users'
+//! labels.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -9,7 +10,7 @@ use shoal_model::{Labels, ServiceSpec};
 const ANN: &str = "ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
 const BOB: &str = "bob:{SHA}0JQeaNqPOBUf+Gph/Fn3xc+fyqI=";
 
-/// The services of one host. Each has the task whose number is its place, counted from 1.
+/// The services of one host. The Nth service, counted from 1, is served by task number N.
 pub(crate) struct Case {
     pub(crate) host: String,
     pub(crate) services: Vec<ServiceSpec>,
@@ -22,7 +23,7 @@ pub(crate) struct Generator {
     auth_port: u16,
 }
 
-/// Traefik's file. `dir` has the certificate.
+/// Returns Traefik's configuration file. `dir` contains the certificate.
 pub(crate) fn file(dir: &str) -> String {
     format!(
         "tls:\n  certificates:\n    - {{certFile: {dir}/site.crt, keyFile: {dir}/site.key}}\n  options:\n    \
@@ -48,7 +49,8 @@ impl Generator {
         self.random.random_ratio(1, count)
     }
 
-    /// All names in the labels begin with `name`, so that cases meet only by their rules.
+    /// Generates a case. All names in its labels begin with `name`, so that cases can affect each
+    /// other only through their routing rules.
     pub(crate) fn case(&mut self, name: &str) -> Case {
         let host = format!("{name}.any.test");
         let count = self.random.random_range(1..=3);

@@ -1,4 +1,4 @@
-//! Uploads that are refused before their end, and those that ask first.
+//! Tests of uploads that are refused before they end, and of uploads that wait for `100 Continue`.
 
 use crate::frames::{DATA, Frames, frame};
 use crate::site::{Site, Tasks, echo, get, request, tcp};
@@ -7,7 +7,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::route::RouteTls;
 use std::process::Command;
 
-/// More than the kernel's buffers hold on the way.
+/// The size of an upload, which is more than the kernel's socket buffers can hold.
 const MEBIBYTES: usize = 12;
 /// How often each upload is repeated, because the loss of a refusal's status depended on timing.
 const ROUNDS: usize = 4;

@@ -1,4 +1,4 @@
-//! While two versions run, a client gets a file from the one that has it.
+//! Tests that while two versions run, a client gets each file from the version that has it.
 
 use crate::process::{backends, service};
 use crate::site::{Site, Tasks, get, request};
@@ -26,7 +26,7 @@ fn two_versions(is_release: bool) -> (Site, Tasks) {
     (site, tasks)
 }
 
-/// The header that leads to a task.
+/// Returns the sticky `Cookie` header that routes requests to `task`.
 fn cookie(site: &Site, task: &str) -> String {
     let page = (0..99).map(|_| site.ask(get("/"))).find(|page| page.body == task).unwrap();
     format!("Cookie: {}\r\n", page.get("set-cookie").unwrap().split(';').next().unwrap())

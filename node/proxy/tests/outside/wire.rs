@@ -1,4 +1,4 @@
-//! HTTP/1.1 by hand, for both ends of the proxy.
+//! A hand-written HTTP/1.1 implementation, for both the clients and the tasks in these tests.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -46,7 +46,8 @@ impl Wire {
         Self(BufReader::new(Box::new(stream)))
     }
 
-    /// Whether all was written. A peer that has refused a request need not read the rest of it.
+    /// Sends `bytes`, and returns whether all were written. A peer that has refused a request need
+    /// not read the rest of it.
     pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) -> bool {
         let stream = self.0.get_mut();
         stream.write_all(bytes.as_ref()).and_then(|()| stream.flush()).is_ok()
@@ -63,8 +64,8 @@ impl Wire {
         ));
     }
 
-    /// The next line. Like all that read, it returns `None` if the peer closes, and panics if the
-    /// peer stays silent.
+    /// Reads the next line. Like all the reading methods, it returns `None` if the peer closes the
+    /// connection, and panics on a timeout.
     pub(crate) fn line(&mut self) -> Option<String> {
         let mut line = Vec::new();
         unless_closed(self.0.read_until(b'\n', &mut line))?;
@@ -123,8 +124,8 @@ impl Wire {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Reads a body that ends with its connection. `None` if the peer resets it, and so says that
-    /// the body is not whole.
+    /// Reads a body that ends when the connection closes. Returns `None` if the peer resets the
+    /// connection, which signals an incomplete body.
     pub(crate) fn body_until_close(&mut self) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         unless_closed(self.0.read_to_end(&mut bytes)).map(|_| bytes)

@@ -30,7 +30,7 @@ pub(super) type Result<T> = std::result::Result<T, DockerError>;
 /// Why a request to Docker failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DockerError {
-    #[error("Docker does not run there: start it")]
+    #[error("Docker is not running on that node: start Docker")]
     Absent,
     #[error("failed to talk to Docker")]
     Exchange(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -49,25 +49,28 @@ pub(super) enum DockerError {
         "Docker runs with `userns-remap`, so its files have different owners: move them manually"
     )]
     Remapped,
-    #[error("container `{0}` of the project does not run: repeat the command")]
+    #[error("container `{0}` of the project is not running: repeat the command")]
     NotRunning(String),
     #[error(
-        "the Swarm starts no task there to read secret `{0}`: make that machine `active` in the \
-         Swarm, or run `shoal secret create {0} FILE`"
+        "Docker Swarm did not start a task on that machine to read secret `{0}`: set the machine \
+         to `active` in the Swarm, or run `shoal secret create {0} FILE`"
     )]
     NoReader(String),
-    #[error("it has no record of how to restart `{0}`, so nothing was stopped: repeat the command")]
+    #[error(
+        "nothing was stopped, because the node has no record of how to restart `{0}`: repeat the \
+         command"
+    )]
     NotSaved(String),
     #[error(
-        "Docker's containers of `{0}` do not end, and were not killed: see `docker logs` there. If \
-         they end later, start them again or repeat the command"
+        "the Docker containers of `{0}` did not stop in time, and were not killed: see `docker \
+         logs` on that node. If they stop later, start them again or repeat the command"
     )]
     StillRunning(String),
     #[error("Docker's archive of image `{0}` has no image for this machine")]
     NoImage(String),
     #[error(transparent)]
     Engine(#[from] EngineError),
-    #[error("its daemon is stopping")]
+    #[error("the node's daemon is stopping")]
     Stopping(#[from] tokio::task::JoinError),
 }
 
@@ -116,7 +119,7 @@ impl Docker {
         whole(self.send(Method::POST, path, body).await?).await.map(drop)
     }
 
-    /// An object that is gone already is no error.
+    /// Sends a `DELETE` request. It is not an error if the object does not exist.
     pub(super) async fn delete(&self, path: &str) -> Result<()> {
         unless(StatusCode::NOT_FOUND, self.send(Method::DELETE, path, Vec::new()).await).map(drop)
     }

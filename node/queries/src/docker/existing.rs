@@ -113,7 +113,8 @@ async fn directories(
     Ok(directories)
 }
 
-/// A stopped Docker daemon can't be queried, but its volumes are probably in the default location.
+/// Returns the path of a Docker volume. If the Docker daemon is stopped and so can't be queried,
+/// the default location is assumed.
 async fn path_of(docker: Option<&Docker>, name: &str) -> Result<Option<String>> {
     match docker {
         Some(docker) => Ok(content::of_volume(docker, name).await?.map(|(path, _)| path)),

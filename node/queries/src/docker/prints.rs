@@ -18,7 +18,8 @@ pub(super) const LISTING_BYTES_MAX: usize = 2 << 20;
 /// The bytes that each file counts against `LISTING_BYTES_MAX`, besides its name.
 const ENTRY_BYTES: usize = 20;
 
-/// `space` is what is left of [`LISTING_BYTES_MAX`].
+/// Computes the `wanted` fingerprints of a container. `space` is the remaining budget out of
+/// [`LISTING_BYTES_MAX`].
 pub(super) async fn take(
     docker: &Docker,
     container: &DockerContainer,
@@ -61,7 +62,8 @@ fn of_process(config: &ContainerConfig) -> ProcessPrints {
     }
 }
 
-/// Fails for a tree with more bytes than a project can send. Blocks.
+/// Returns the fingerprint of each file below `top`. Fails if the tree is larger than a project may
+/// upload. Blocks.
 fn of_tree(
     top: &str,
     skipped: &[String],

@@ -32,13 +32,13 @@ pub(super) struct Project {
     pub(super) containers: Vec<DockerContainer>,
     /// The restart policies of the containers that Docker would restart, by container id.
     pub(super) restart_policies: BTreeMap<String, RestartPolicy>,
-    /// By name.
+    /// The project's saved Swarm services, by name.
     pub(super) services: BTreeMap<String, SavedService>,
     pub(super) is_handed_over: bool,
     /// Whether the project runs in Docker again. The saved state then only records where its data
     /// is.
     pub(super) is_resumed: bool,
-    /// The stack was deployed.
+    /// Whether the migration has finished, that is, the stack was deployed.
     pub(super) is_finished: bool,
 }
 

@@ -21,7 +21,7 @@ pub async fn is_in_swarm(data_root: &Path) -> bool {
         let (note, root) = (data_root.join(ROOT_NOTE), info.docker_root_dir.clone());
         let writing = move || state::write(&note, root.as_bytes(), 0o600, Durability::Synced);
         if let Ok(Err(err)) = shoal_spawn::spawn_blocking(writing).await {
-            tracing::warn!(%err, "failed to note Docker's data root");
+            tracing::warn!(%err, "failed to record the path of Docker's data root");
         }
     }
     outcome(info, data_root)

@@ -1,5 +1,5 @@
-//! A move may be undone after an upgrade, and its nodes may have two versions. So no value in
-//! `frozen.json` is ever changed.
+//! Checks that the formats of a migration stay compatible. A migration may be undone after an
+//! upgrade, and its nodes may run two versions, so no value in `frozen.json` may ever be changed.
 
 use super::DockerRequest;
 use super::project::Project;

@@ -100,7 +100,7 @@ pub(super) fn value_of(text: &str, key: &str) -> u64 {
     flat_keyed(text).find(|(k, _)| *k == key).map_or(0, |(_, value)| value)
 }
 
-/// The value of a line such as `MemTotal: 12 kB`.
+/// Returns the value of a line such as `MemTotal: 12 kB`, in bytes.
 pub(super) fn meminfo_bytes(meminfo: &str, key: &str) -> u64 {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(key));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
@@ -108,7 +108,7 @@ pub(super) fn meminfo_bytes(meminfo: &str, key: &str) -> u64 {
 }
 
 pub(super) fn read_text(path: &Path) -> String {
-    // A counter that is not there counts as zero.
+    // A file that can't be read is treated as empty, so a missing counter counts as zero.
     fs::read_to_string(path).unwrap_or_default()
 }
 

@@ -64,7 +64,7 @@ impl Groups {
         self.set_processes_max(max.max(current + current / 2))
     }
 
-    /// Replaces the limit of processes. Those that exist are not touched.
+    /// Replaces the limit on the number of processes. Existing processes are not affected.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -82,13 +82,13 @@ impl Groups {
                 .into_iter()
                 .filter(|pid| oom_score::read(*pid).is_some_and(|own| old.contains(&own)))
             {
-                // The process may have ended by now.
+                // Errors are ignored, because the process may have exited in the meantime.
                 drop(oom_score::set(pid, score));
             }
         }
     }
 
-    /// The processes and threads, with the groups' own limit.
+    /// Returns the number of processes and threads, together with the groups' own limit.
     pub fn processes(&self) -> Processes {
         let read = |name: &str| read_number(&self.file("pids", name));
         Processes { used: read("pids.current"), limit: read("pids.max") }
@@ -99,7 +99,7 @@ impl Groups {
         value_of(&read_text(&self.file("pids", "pids.events")), "max")
     }
 
-    /// Whether the limits of `parent` hold for these groups too.
+    /// Whether these groups are nested in `parent`, so that its limits apply to them too.
     pub fn are_below(&self, parent: &Self) -> bool {
         parent.0.iter().all(|above| self.0.iter().any(|dir| dir.starts_with(above)))
     }
@@ -107,7 +107,7 @@ impl Groups {
     /// Kills all processes, and so ends the container.
     pub fn kill_processes(&self) {
         for pid in self.pids() {
-            // The process may have ended by now.
+            // Errors are ignored, because the process may have exited in the meantime.
             kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
         }
     }
@@ -138,7 +138,8 @@ impl Groups {
         self.0.len() == 1
     }
 
-    /// The path is empty, and so names no file, if the controller is missing.
+    /// Returns the path of a controller's file. If the controller is missing, the path is empty,
+    /// and so names no file.
     pub(super) fn file(&self, controller: &str, name: &str) -> PathBuf {
         let mount = Path::new(CGROUP_ROOT).join(controller);
         let dir = self.0.iter().find(|dir| self.is_v2() || dir.starts_with(&mount));
@@ -153,8 +154,8 @@ impl Groups {
     }
 }
 
-/// The cgroup weight of a rank. `None` stands for [`WEIGHT_USUAL`]. The weights are close enough
-/// that no rank starves.
+/// Returns the cgroup weight for a priority. `None` stands for [`WEIGHT_USUAL`]. The weights are
+/// close enough that no priority starves.
 const fn weight(rank: Priority) -> Option<u64> {
     match rank {
         Priority::Chore => Some(WEIGHT_USUAL / 4),

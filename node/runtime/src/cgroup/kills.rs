@@ -45,8 +45,8 @@ pub fn kills_on_machine() -> u64 {
 }
 
 impl KillCounts {
-    /// Whether the container's limit or the machine's memory ran out, if there has been a kill
-    /// since `before`.
+    /// If there has been an OOM kill since `before`, returns its cause: the container's limit, or
+    /// the machine's memory.
     pub const fn shortage_since(self, before: Self) -> Option<Shortage> {
         match (self.kills > before.kills, self.limit_hits > before.limit_hits) {
             (false, _) => None,

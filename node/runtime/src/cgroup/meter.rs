@@ -13,11 +13,11 @@ pub struct Counters {
     /// The memory that the programs need: usage excluding all file cache and the kernel's dentry
     /// and inode caches.
     pub needed_memory_bytes: u64,
-    /// Zero stands for no limit.
+    /// The memory limit, or zero if there is none.
     pub memory_limit_bytes: u64,
-    /// Received and sent.
+    /// The network bytes received and sent, in that order.
     pub net_bytes: [u64; 2],
-    /// Read and written.
+    /// The block device bytes read and written, in that order.
     pub block_bytes: [u64; 2],
 }
 

@@ -75,12 +75,12 @@ pub(crate) struct Cgroup {
     layout: Layout,
     /// The group's path below the root of each hierarchy.
     path: PathBuf,
-    /// v1: controllers in which a group is made.
+    /// On v1, the controllers in which the container gets a group.
     used: Vec<&'static str>,
 }
 
 impl Cgroup {
-    /// Plans the groups at `path` below every hierarchy's root; nothing is made yet.
+    /// Plans the groups at `path` below every hierarchy's root, without creating them.
     pub(crate) fn plan(
         layout: Layout,
         path: &Path,
@@ -352,7 +352,7 @@ fn read_pids(dir: &Path) -> io::Result<Vec<i32>> {
             Ok(text.lines().filter_map(|line| line.parse().ok()).filter(|p| *p > 0).collect())
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        // The group is being removed.
+        // `ENODEV` means that the group is being removed, so it has no processes.
         Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(Vec::new()),
         Err(error) => Err(error),
     }

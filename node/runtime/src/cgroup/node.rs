@@ -10,8 +10,8 @@ use shoal_model::task::priority::Priority;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Builds leave the node's memory divided by this free for the tasks, which need some file cache to
-/// run at all.
+/// The node's memory divided by this is the margin that builds must leave free. Tasks need that
+/// margin, because they can't run without some file cache.
 const MARGIN_DIVISOR: u64 = 16;
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
@@ -43,7 +43,7 @@ impl NodeGroup {
     /// The group that holds the stateless tasks, so that they can be limited together.
     pub const WITHOUT_DATA: &str = "without-data";
 
-    /// The group need not exist yet.
+    /// Refers to the group `cgroup_parent`, which need not exist yet.
     pub fn new(cgroup_parent: &str) -> Self {
         let is_v2 = Path::new(CGROUP_ROOT).join("cgroup.controllers").exists();
         Self { path: cgroup_parent.trim_start_matches('/').into(), is_v2 }
@@ -178,7 +178,7 @@ impl Memory {
         Self { total_bytes: bytes("MemTotal:"), available_bytes: bytes("MemAvailable:") }
     }
 
-    /// What must stay available for programs to run well.
+    /// Returns how much memory must stay available for programs to run well.
     pub fn margin_bytes(self) -> u64 {
         (self.total_bytes / MARGIN_DIVISOR).min(MARGIN_BYTES_MAX)
     }

@@ -121,7 +121,7 @@ pub(super) fn settings(resources: &LinuxResources) -> Result<Vec<Setting>, Cgrou
 
 fn memory_settings(settings: &mut Settings, memory: &LinuxMemory) -> Result<(), CgroupError> {
     settings.add("memory", "memory.limit_in_bytes", memory.limit().filter(|l| *l != 0));
-    // Kernels without swap accounting lack the file.
+    // The swap limit is optional, because kernels without swap accounting lack its file.
     let swap = memory.swap().filter(|s| *s != 0);
     settings.add_optional("memory", "memory.memsw.limit_in_bytes", swap);
     let reservation = memory.reservation().filter(|r| *r != 0);
@@ -221,7 +221,7 @@ pub(super) fn stats(dir: impl Fn(&str) -> Option<PathBuf>) -> Stats {
     }
 }
 
-/// Lines `major:minor Operation count`.
+/// Parses two block I/O statistics files, whose lines have the form `major:minor Operation count`.
 pub(super) fn block_io(bytes: &str, operations: &str) -> Vec<BlockIoStats> {
     let mut devices: Vec<BlockIoStats> = Vec::new();
     for (text, is_bytes) in [(bytes, true), (operations, false)] {

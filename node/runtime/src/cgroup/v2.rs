@@ -70,7 +70,7 @@ pub(super) fn settings(resources: &LinuxResources) -> Result<Vec<Setting>, Cgrou
     unified.sort();
     for (file, value) in unified {
         if file.contains('/') {
-            return Err(CgroupError::Unsupported("unified with a `/` in its key"));
+            return Err(CgroupError::Unsupported("a `/` in a key of `resources.unified`"));
         }
         add(&mut settings, file, Some(value));
     }
@@ -207,7 +207,7 @@ pub(super) fn stats(dir: &Path) -> Stats {
     }
 }
 
-/// A line `major:minor rbytes=… wbytes=… rios=… wios=…`.
+/// Parses a line of the form `major:minor rbytes=… wbytes=… rios=… wios=…`.
 pub(super) fn block_io(line: &str) -> Option<BlockIoStats> {
     let mut words = line.split_whitespace();
     let (major, minor) = words.next()?.split_once(':')?;

@@ -80,7 +80,7 @@ impl Conn {
         stream.fd.async_io(Interest::READABLE, |fd| receive(fd.as_raw_fd(), buffer, fds)).await
     }
 
-    /// The stream and the bytes already read from it.
+    /// Returns the stream, and the bytes already read from it.
     pub(super) fn into_parts(self) -> (StreamFd, Vec<u8>) {
         (self.stream, self.buffer)
     }

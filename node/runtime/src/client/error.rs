@@ -32,8 +32,8 @@ pub enum ShimError {
     /// The shim is alive, but this version can't control it. The container is left running. SIGKILL
     /// and forced deletion still work.
     #[error(
-        "the container runs, but can't be controlled by this version: {reason}; use the version of Shoal that started \
-         it, or end it with `shoal kill` or `shoal rm -f`"
+        "the container is running, but can't be controlled by this version: {reason}; use the \
+         version of Shoal that started it, or stop it with `shoal kill` or `shoal rm -f`"
     )]
     Uncontrollable { reason: String },
     /// The shim did not answer in time.
@@ -65,10 +65,10 @@ pub enum ShimError {
     /// This host lacks a feature that the request needs.
     #[error("{message}")]
     Unsupported { message: String },
-    /// The kernel refused.
+    /// The kernel refused the operation.
     #[error("{message}")]
     Kernel { message: String },
-    /// A log or value can't be turned into a request.
+    /// A value can't be encoded as JSON.
     #[error("failed to encode {what}")]
     Encode {
         what: &'static str,

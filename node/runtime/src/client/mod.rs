@@ -65,7 +65,7 @@ pub enum Existing {
     /// The shim died without an exit record, because it was killed or the machine was rebooted.
     /// None of the container's processes is running.
     Lost,
-    /// No shim ever ran here.
+    /// No shim has ever run this bundle.
     Absent,
 }
 
@@ -146,7 +146,8 @@ impl IdleShim {
                 Err(source) => ShimError::Spawn { exe: options.exe, source },
             },
             Ok(Ok(Some((Response::Failed(failure), _)))) => {
-                // The shim cleans up and exits on its own.
+                // After a failed setup the shim cleans up and exits on its own, so only wait for
+                // it.
                 reap(&mut child, &bundle).await?;
                 return Err(ShimError::Setup(failure));
             }
@@ -175,7 +176,8 @@ impl IdleShim {
 }
 
 impl ShimHandle {
-    /// [`IdleShim::spawn`] and [`IdleShim::create`], for a bundle that is written already.
+    /// Calls [`IdleShim::spawn`] and then [`IdleShim::create`], for a bundle that is already
+    /// written.
     ///
     /// # Errors
     /// Any error from starting the shim or creating the container.

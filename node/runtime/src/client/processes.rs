@@ -92,7 +92,7 @@ struct Stat {
 }
 
 impl Stat {
-    /// `None`: the process is gone.
+    /// Reads the fields. Returns `None` if the process is gone.
     fn read(pid: u32) -> io::Result<Option<Self>> {
         Ok(Self::parse(&String::from_utf8_lossy(&read_proc(pid, "stat")?)))
     }

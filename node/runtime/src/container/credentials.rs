@@ -19,7 +19,7 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
     Failure::os(Stage::Credentials, what, errno as i32)
 }
 
-/// In a new user namespace: waits until users are mapped and becomes its root.
+/// Waits until the new user namespace has its id mapping, and then becomes root in it.
 pub(super) fn become_mapped_root(sync: &ChildSide) -> Result<(), Failure> {
     sync.expect(&Message::Mapped)
         .map_err(|e| Failure::os(Stage::Namespaces, "wait for the user mapping", e as i32))?;

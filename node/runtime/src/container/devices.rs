@@ -52,7 +52,7 @@ impl HostNodes {
     }
 }
 
-/// Makes nodes and links below `/dev`.
+/// Creates the device nodes and links below `/dev`.
 pub(super) fn make_all(
     extra: &[LinuxDevice],
     host: Option<&HostNodes>,

@@ -44,7 +44,7 @@ fn failed(what: &'static str) -> impl Fn(Errno) -> Failure {
     move |errno| Failure::os(Stage::Namespaces, what, errno as i32)
 }
 
-/// Clones the first process. It waits for [`Message::Placed`].
+/// Clones the first of an exec's three processes. That process waits for [`Message::Placed`].
 pub(crate) fn spawn_exec(context: &ExecContext<'_>, stdio: ChildStdio) -> Result<Child, Failure> {
     super::validate::validate_process(context.process)?;
     let (shim_side, child_side) = sync::pair().map_err(failed("create a socket pair"))?;
@@ -68,7 +68,8 @@ fn enter(context: &ExecContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Resu
         remap::share_pipes(&stdio)?;
         credentials::raise_limits(process)?;
     }
-    // The PID namespace applies only to children.
+    // Join the container's namespaces. Joining its PID namespace affects only the children of this
+    // process.
     setns(context.init, context.namespaces).map_err(failed("join the container's namespaces"))?;
     if context.namespaces & libc::CLONE_NEWUSER != 0 {
         credentials::become_root()?;

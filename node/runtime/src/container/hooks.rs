@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT_DEFAULT_S: u64 = 60;
 const POLL_PAUSE: Duration = Duration::from_millis(2);
-/// How much of a failed hook's output its error shows.
+/// The maximum number of bytes of a failed hook's output that are included in the error.
 const OUTPUT_BYTES_MAX: usize = 1024;
 
 pub(super) struct Hooks<'a> {

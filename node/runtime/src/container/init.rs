@@ -1,4 +1,5 @@
-//! The container's first process: new namespaces, root, mounts, kernel settings, then the program.
+//! Sets up the container's first process: its namespaces, root file system, mounts and kernel
+//! settings. The process then executes the container's program.
 
 use super::apparmor::Transition;
 use super::hooks::Hooks;
@@ -48,7 +49,7 @@ impl InitContext<'_> {
     }
 }
 
-/// The flag of a namespace kind.
+/// Returns the `CLONE_NEW*` flag for a kind of namespace.
 fn flag(kind: LinuxNamespaceType) -> i32 {
     match kind {
         LinuxNamespaceType::Mount => libc::CLONE_NEWNS,
@@ -130,7 +131,7 @@ fn join(kind: LinuxNamespaceType, path: &Path) -> Result<(OwnedFd, i32), Failure
     Ok((own.into(), flag(kind)))
 }
 
-/// Everything that happens in the new process.
+/// Sets up the container and executes its program. Runs in the cloned process.
 fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result<(), Failure> {
     let linux = context.linux()?;
     let process = context.process()?;
@@ -194,7 +195,7 @@ fn set_names(spec: &Spec) -> Result<(), Failure> {
         nix::unistd::sethostname(name).map_err(|e| failed("set the host name", e))?;
     }
     if let Some(name) = spec.domainname() {
-        // SAFETY: the pointer and the length are those of one string.
+        // SAFETY: the pointer and the length come from the same string.
         Errno::result(unsafe { libc::setdomainname(name.as_ptr().cast(), name.len()) })
             .map_err(|e| failed("set the domain name", e))?;
     }
@@ -227,8 +228,8 @@ fn build_root(
     };
     let own_groups = context.cgroup.dirs();
     if !cgroup_namespace {
-        // Without a cgroup namespace, the container's own groups are bind-mounted, so they must
-        // exist by now.
+        // Wait until the shim has created the container's control groups. Without a cgroup
+        // namespace they are bind-mounted, so they must exist before the mounts are prepared.
         wait_placed()?;
     }
     let prepared = mounts::prepare(
@@ -263,8 +264,8 @@ fn build_root(
     Ok(system)
 }
 
-/// Waits until the shim has made our control groups, enters them, and makes them the root of a new
-/// namespace.
+/// Waits until the shim has created this process's control groups and enters them. If `fresh` is
+/// set, makes them the root of a new cgroup namespace.
 fn enter_cgroup_namespace(sync: &ChildSide, fresh: bool) -> Result<(), Failure> {
     sync.enter_groups()
         .map_err(|e| Failure::os(Stage::Cgroup, "enter the control groups", e as i32))?;

@@ -123,7 +123,8 @@ enum MountContent {
 /// cgroup namespace, the container's own subtree.
 struct CgroupTree {
     name: &'static str,
-    /// Controllers that share a hierarchy (`cpu,cpuacct`) can only be mounted together.
+    /// The hierarchy's controllers. Controllers that share a hierarchy (`cpu,cpuacct`) can only be
+    /// mounted together.
     controllers: String,
     tree: Option<OwnedFd>,
 }
@@ -176,7 +177,7 @@ pub(super) fn prepare(
                 return Err(Failure::new(
                     Stage::Mounts,
                     format!(
-                        "mount of `{}`: option `{}` is not supported for a bind",
+                        "mount of `{}`: option `{}` is not supported for a bind mount",
                         mount.destination().display(),
                         options.data
                     ),
@@ -205,8 +206,8 @@ fn open_source(
     remap: Option<&Remap>,
 ) -> Result<OwnedFd, Failure> {
     let opened = match inside_process(source) {
-        // No symbolic link is followed, because the other container controls this path and could
-        // point one at its `/proc`.
+        // The source is inside another container. Symbolic links are not followed, because that
+        // container controls the path and could redirect it to its `/proc`.
         Some((process, path)) => in_mounts_of(&process, || {
             clone_tree(paths::find_real(&path)?.as_fd(), options.recursive)
         }),

@@ -30,7 +30,7 @@ pub(super) fn find(path: &Path) -> SysResult<OwnedFd> {
     open(path, OFlag::O_PATH)
 }
 
-/// Fails with `ELOOP` if any part of the path is a link.
+/// Opens `path` without following symbolic links. Fails with `ELOOP` if any component is a link.
 pub(super) fn find_real(path: &Path) -> SysResult<OwnedFd> {
     open_at(AT_FDCWD, path, OFlag::O_PATH, ResolveFlag::RESOLVE_NO_SYMLINKS)
 }

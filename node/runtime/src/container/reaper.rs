@@ -59,7 +59,8 @@ fn reap(child: Pid, signals: &SigSet) -> ! {
         if let Ok(signal) = signals.wait()
             && signal != Signal::SIGCHLD
         {
-            // The child may have ended meanwhile; the next round sees it.
+            // An error is ignored: the child may have just exited, and the next iteration of the
+            // loop reaps it.
             kill(child, signal).ok();
         }
     }

@@ -1,5 +1,5 @@
-//! A remapped container. Its first process sets up the mounts as the host's root user, and only
-//! then enters the user namespace.
+//! Sets up a container with user namespace remapping. Its first process creates the mounts as the
+//! host's root user, and only then enters the user namespace.
 //!
 //! Layers and volumes are idmapped mounts, so their files keep the container's own ids on disk. The
 //! user namespace is the one that owns the container's network namespace.
@@ -45,8 +45,8 @@ impl Remap {
         })
     }
 
-    /// Covers each layer with an idmapped mount of itself. The writable layer and its work
-    /// directory must share one mount, so their parent is mounted.
+    /// Mounts an idmapped copy of each layer over the layer itself. The writable layer and its work
+    /// directory must share one mount, so their parent directory is mounted instead.
     pub(super) fn shift_layers(&self, rootfs: &Rootfs) -> Result<(), Failure> {
         let Rootfs::Overlay { lower, upper, .. } = rootfs else { return Ok(()) };
         for layer in lower.iter().map(PathBuf::as_path).chain(upper.parent()) {

@@ -19,8 +19,8 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
     Failure::os(Stage::Rootfs, what, errno as i32)
 }
 
-/// Cuts this namespace off from the host's mounts, as `propagation` (`linux.rootfsPropagation`)
-/// says.
+/// Detaches this mount namespace from the host's mounts, according to `propagation`
+/// (`linux.rootfsPropagation`).
 pub(super) fn isolate(propagation: Option<&str>, root: &Path) -> Result<(), Failure> {
     let flags = match propagation {
         None | Some("" | "private" | "rprivate") => MsFlags::MS_PRIVATE | MsFlags::MS_REC,
@@ -64,7 +64,8 @@ fn mount_point_of(path: &Path) -> Result<PathBuf, Failure> {
 pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> {
     match &shim.rootfs {
         Rootfs::Directory => {
-            // pivot_root(2) wants a mount point.
+            // Bind-mount the directory, because pivot_root(2) requires the new root to be a mount
+            // point.
             let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
             mount(Some(target), target, None::<&str>, flags, None::<&str>)
                 .map_err(|errno| failed(format!("bind `{}`", target.display()), errno))

@@ -33,11 +33,12 @@ pub(crate) enum Message {
     Terminal,
     /// From the child: setup is complete, and only executing the program remains.
     Ready,
-    /// Shim: execute the program.
+    /// From the shim: the child may execute the program.
     Start,
     /// From the child: its setup or the execution of the program has failed.
     Failed(Failure),
-    /// From the child of an exec: the supervisor with this pid takes over.
+    /// From the child of an exec: the supervisor process with this pid replaces the sender as the
+    /// shim's child.
     Replaced(i32),
     /// From the child of an exec: the sender will execute the program. A pidfd is attached.
     Program,
@@ -82,7 +83,7 @@ impl ShimSide {
         send(&self.0, &Message::Placed, &fds)
     }
 
-    /// The next message; `None` when the process executed its program or died.
+    /// Receives the next message. Returns `None` if the child has executed its program or died.
     pub(crate) fn recv(&self) -> SysResult<Option<(Message, Vec<OwnedFd>)>> {
         recv(&self.0, MsgFlags::MSG_DONTWAIT)
     }
@@ -170,7 +171,7 @@ fn recv(socket: &OwnedFd, flags: MsgFlags) -> SysResult<Option<(Message, Vec<Own
     for item in received.cmsgs()? {
         if let ControlMessageOwned::ScmRights(raw) = item {
             for raw in raw {
-                // SAFETY: the kernel has just made this descriptor for us.
+                // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
                 fds.push(unsafe { OwnedFd::from_raw_fd(raw) });
             }
         }

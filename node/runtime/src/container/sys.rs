@@ -58,7 +58,7 @@ pub(super) unsafe fn clone_process(
         0 => Ok(Cloned::Child),
         pid => Ok(Cloned::Parent {
             pid: pid as i32,
-            // SAFETY: the kernel has just made this descriptor for us.
+            // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
             pidfd: unsafe { OwnedFd::from_raw_fd(pidfd) },
         }),
     }
@@ -85,7 +85,7 @@ pub(super) fn setns(fd: BorrowedFd<'_>, kinds: i32) -> SysResult<()> {
     Errno::result(unsafe { libc::setns(fd.as_raw_fd(), kinds) }).map(drop)
 }
 
-/// A detached copy of the mount tree at a path of the host.
+/// Returns a detached copy of the mount tree at a host path.
 pub(super) fn open_tree(path: &Path, recursive: bool) -> SysResult<OwnedFd> {
     let found = nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;
     clone_tree(found.as_fd(), recursive)
@@ -140,14 +140,15 @@ pub(super) fn new_mount(
     })
 }
 
-/// fsconfig(2); an empty key means no key.
+/// Calls fsconfig(2). An empty `key` is passed as a null pointer.
 fn configure(context: &OwnedFd, command: u32, key: &str, value: Option<&str>) -> SysResult<()> {
     let text = |text: &str| CString::new(text).map_err(|_| Errno::EINVAL);
     let key = Some(key).filter(|key| !key.is_empty()).map(text).transpose()?;
     let value = value.map(text).transpose()?;
     let pointer =
         |text: &Option<CString>| text.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
-    // SAFETY: both texts end with a zero byte and outlive the call; a null pointer means "none".
+    // SAFETY: both strings are NUL-terminated and outlive the call. A null pointer marks an absent
+    // argument.
     Errno::result(unsafe {
         libc::syscall(
             libc::SYS_fsconfig,
@@ -240,7 +241,8 @@ pub(super) unsafe fn close_all_but(kept: BorrowedFd<'_>) -> SysResult<()> {
 /// The process must have only one thread.
 pub(super) unsafe fn fork_sibling() -> SysResult<Option<i32>> {
     let flags = libc::c_long::from(libc::CLONE_PARENT | libc::SIGCHLD);
-    // SAFETY: without a stack this is a fork. It is not `clone3`, which the seccomp filter refuses.
+    // SAFETY: `clone` without a stack behaves like a fork. `clone3` is not used, because the
+    // seccomp filter denies it.
     let pid = Errno::result(unsafe {
         libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize)
     })?;

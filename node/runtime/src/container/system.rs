@@ -32,7 +32,7 @@ impl SystemMounts {
         // The system directories lie directly in the root, which no other process can change yet,
         // so this check for a symbolic link has no race.
         if system.is_some() && matches!(paths::find_real(destination), Err(Errno::ELOOP)) {
-            return refuse("the image has a symbolic link there; make it a directory");
+            return refuse("this path is a symbolic link in the image; change it to a directory");
         }
         if system == Some(PROC)
             && fstatfs(tree).map_err(failed)?.filesystem_type() != PROC_SUPER_MAGIC
@@ -42,7 +42,7 @@ impl SystemMounts {
         let kind = paths::kind_of(tree).map_err(failed)?;
         let target = paths::find_or_create(destination, kind).map_err(failed)?;
         if paths::kind_of(&target).map_err(failed)? != kind {
-            // The message is Docker's, because programs search for that wording.
+            // The error message copies Docker's wording, because programs match on it.
             return refuse(
                 "not a directory: Are you trying to mount a directory onto a file (or vice-versa)? Check if the \
                  specified host path exists and is the expected type",
@@ -51,13 +51,13 @@ impl SystemMounts {
         // A mount on `/` is refused: an exec would get that mount as its root, while process 1
         // keeps the one below.
         if is_root(&target).map_err(failed)? {
-            return refuse("the path leads to `/`; choose another path");
+            return refuse("the path resolves to `/`; choose another path");
         }
         // A file whose destination starts with `/proc` is allowed, because tools such as lxcfs
         // replace single files there.
         let replaces_file = kind == Kind::File && destination.starts_with(PROC);
         if !replaces_file && self.is_in_proc(&target).map_err(failed)? {
-            return refuse("the path leads into `/proc`; choose another path");
+            return refuse("the path resolves to a location in `/proc`; choose another path");
         }
         move_mount(tree.as_fd(), target.as_fd()).map_err(failed)?;
         if let Some(name) = system {

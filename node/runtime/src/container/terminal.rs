@@ -60,7 +60,7 @@ fn other_side(master: &OwnedFd) -> SysResult<OwnedFd> {
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     // SAFETY: the request takes an integer and touches no memory.
     let slave = Errno::result(unsafe { libc::ioctl(raw, libc::TIOCGPTPEER, flags) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(slave) })
 }
 

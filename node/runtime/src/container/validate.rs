@@ -63,7 +63,7 @@ fn validate_linux(linux: &Linux) -> Result<(), Failure> {
     linux.resources().as_ref().map_or(Ok(()), validate_resources)
 }
 
-/// Checks a process, the container's or an exec'ed one.
+/// Checks the settings of a process: either the container's main process or an exec'ed one.
 pub(super) fn validate_process(process: &Process) -> Result<(), Failure> {
     if process.args().as_ref().is_none_or(Vec::is_empty) {
         return Err(refuse("process.args is empty"));
@@ -85,7 +85,7 @@ pub(super) fn validate_process(process: &Process) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks limits, at the start or for an update.
+/// Checks resource limits, when a container is started or updated.
 pub(crate) fn validate_resources(resources: &LinuxResources) -> Result<(), Failure> {
     for (field, present) in [
         ("hugepageLimits", resources.hugepage_limits().as_ref().is_some_and(|l| !l.is_empty())),

@@ -22,17 +22,18 @@ pub type Position = (FileId, u64);
 pub struct Cursor {
     path: PathBuf,
     tail: Option<u64>,
-    /// The file that is read, then newer ones.
+    /// The file that is being read, followed by the newer files.
     #[serde(with = "crate::fd_message::files")]
     files: VecDeque<File>,
     /// The id of the first file in `files`, once reading it has begun.
     current: Option<FileId>,
-    /// Rotation has removed the file that was being read, and maybe later ones.
+    /// Whether rotation has removed the file that was being read, and possibly newer files too.
     overtaken: bool,
     buffer: Vec<u8>,
     /// Whether the cursor is skipping the rest of a line that is too long.
     skipping: bool,
-    /// Per stream, the number of upcoming records that are older than the tail.
+    /// For each stream, the number of upcoming records to skip because they precede the requested
+    /// tail of the log.
     surplus: [u64; 2],
 }
 
@@ -106,7 +107,8 @@ impl Cursor {
         Ok(entries)
     }
 
-    /// At the end of a file: goes on to a newer one, if there is one.
+    /// Called at the end of a file: switches to the next newer file, if there is one. Returns
+    /// whether there may be more to read.
     fn next_file(&mut self) -> io::Result<bool> {
         if self.files.len() == 1 {
             let (newer, known) = files::after(&self.path, self.current)?;

@@ -139,7 +139,7 @@ impl Packer {
         Ok(Box::new(Self { plain, packed: header.write(file, Compression::new(2)) }))
     }
 
-    /// Compresses this many more bytes. Returns whether any may be left.
+    /// Compresses up to `bytes` more bytes. Returns whether any input may remain.
     pub(super) fn step(&mut self, log: &Path, bytes: u64) -> io::Result<bool> {
         if io::copy(&mut (&self.plain).take(bytes), &mut self.packed)? == bytes {
             return Ok(true);

@@ -17,7 +17,7 @@ pub enum StreamKind {
 }
 
 impl StreamKind {
-    /// Its name in the log file.
+    /// Returns the stream's name in the log file.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",
@@ -35,7 +35,8 @@ pub struct LogEntry {
     pub time: Timestamp,
     /// The text with its line end; a piece of a longer line has none.
     pub line: Bytes,
-    /// Whether this continues the line of the previous record of its stream.
+    /// Whether this record continues the line that the previous record of the same stream left
+    /// unfinished.
     pub continued: bool,
     /// Attributes selected by the `labels` and `env` log options.
     pub attrs: BTreeMap<String, String>,
@@ -45,7 +46,8 @@ impl LogEntry {
     /// Whether the writer cut a long line here. The rest follows in records of the same stream and
     /// time.
     pub fn is_cut(&self) -> bool {
-        // A cut moves back by up to three bytes to keep a character whole.
+        // A cut record may be up to three bytes short of the limit, because the writer does not
+        // split a UTF-8 character.
         self.line.len() + 3 >= super::PARTIAL_LINE_BYTES && !self.line.ends_with(b"\n")
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 pub(super) const GAP_NOTICE: &str =
     "shoal: lines may be missing here, because the log was rotated faster than it was read\n";
 
-/// Which records, and whether to wait for more.
+/// Selects which records to read, and whether to wait for new ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOptions {
     /// Only this many lines from the end, counted before any other filter; `None` for all.
@@ -49,7 +49,7 @@ pub enum LogError {
     /// A file can't be read.
     #[error("failed to read the log `{path}`")]
     Read {
-        /// The newest file.
+        /// The path of the log's newest file.
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -57,14 +57,14 @@ pub enum LogError {
     /// Changes of the log can't be watched.
     #[error("failed to watch the log `{path}`")]
     Watch {
-        /// The newest file.
+        /// The path of the log's newest file.
         path: PathBuf,
         #[source]
         source: io::Error,
     },
 }
 
-/// Records in order.
+/// A stream of log records, oldest first.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LogStream {
     path: PathBuf,
@@ -74,7 +74,8 @@ pub struct LogStream {
     watch: Option<StreamFd>,
     #[serde(skip, default = "already_ended")]
     ended: watch::Receiver<bool>,
-    /// `ended` was already true when the last read began, so no data will follow that read.
+    /// Whether the container had already exited when the last read began, so that no data can
+    /// follow that read.
     last_pass: bool,
     /// For each stream, the timestamp of a long line that has been returned only in part.
     unfinished: [Option<Timestamp>; 2],
@@ -127,7 +128,7 @@ pub fn read_logs(
 }
 
 impl LogStream {
-    /// The next record; `None` at the end. Safe to cancel. After an error there is nothing more.
+    /// Returns the next record, or `None` at the end. Cancel-safe. The stream ends after an error.
     pub async fn next(&mut self) -> Option<Result<LogEntry, LogError>> {
         loop {
             if let Some(mut entry) = self.ready.pop_front() {
@@ -173,7 +174,8 @@ impl LogStream {
         sender
     }
 
-    /// One step towards more records; `false` when there are no more.
+    /// Performs one step of reading or waiting for more records. Returns `false` at the end of the
+    /// log.
     async fn advance(&mut self) -> io::Result<bool> {
         match &mut self.state {
             State::Over => return Ok(false),
@@ -268,7 +270,7 @@ fn watch_directory(path: &Path) -> io::Result<StreamFd> {
     // SAFETY: the call takes flags and touches no memory.
     let raw = unsafe { libc::inotify_init1(libc::IN_CLOEXEC | libc::IN_NONBLOCK) };
     let raw = Errno::result(raw)?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(raw) };
     let directory = path.parent().unwrap_or(Path::new("/"));
     let name = std::ffi::CString::new(directory.as_os_str().as_bytes())?;
@@ -282,7 +284,7 @@ fn watch_directory(path: &Path) -> io::Result<StreamFd> {
 fn drain(fd: &OwnedFd) -> io::Result<()> {
     let mut events = [0u8; 4096];
     loop {
-        // SAFETY: the pointer and the length are those of one array.
+        // SAFETY: the pointer and the length come from the same array.
         let count = unsafe { libc::read(fd.as_raw_fd(), events.as_mut_ptr().cast(), events.len()) };
         match Errno::result(count) {
             Ok(_) => {}

@@ -70,7 +70,7 @@ struct Backwards<'a> {
 }
 
 impl Backwards<'_> {
-    /// A record and its position.
+    /// Returns the previous record and its offset in the file.
     fn previous(&mut self) -> io::Result<Option<(u64, Vec<u8>)>> {
         loop {
             if let Some(at) = self.buffer.iter().rposition(|byte| *byte == b'\n') {

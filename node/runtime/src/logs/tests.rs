@@ -1,4 +1,4 @@
-//! Writer and reader against each other on a real directory.
+//! Tests the log writer and the log reader together, on a real directory.
 
 use super::*;
 use crate::LogConfig;
@@ -125,7 +125,8 @@ fn a_reader_is_told_of_a_gap_but_not_of_a_rotation_that_it_has_kept_up_with() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        // Each line fills a file. The first rotation is now, and the others are hours later.
+        // The size limit is one byte, so each line fills a file. The first rotation gets the
+        // current time, and the others get timestamps that are hours later.
         let mut writer = LogWriter::open(&config(&path, Some(1), files)).unwrap();
         let now = Timestamp::from(std::time::SystemTime::now());
         let mut write = |number: i64| {

@@ -43,7 +43,7 @@ struct Target {
     packer: Option<Box<Packer>>,
     attrs: String,
     batch: String,
-    /// The file ends within a record, after a failed write.
+    /// Whether the file ends in the middle of a record, because a write has failed.
     torn: bool,
     lost_bytes: u64,
 }
@@ -138,8 +138,8 @@ impl LogWriter {
     }
 }
 
-/// The length of `bytes` without an incomplete UTF-8 character at the end, which a record could not
-/// hold.
+/// Returns the length of `bytes` without a trailing incomplete UTF-8 character, which a record
+/// can't store.
 fn without_cut_character(bytes: &[u8]) -> usize {
     let end = &bytes[bytes.len().saturating_sub(3)..];
     bytes.len() - end.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len())
@@ -170,7 +170,8 @@ impl Target {
         self.torn = written < total && (written > 0 || self.torn);
         self.batch.clear();
         self.batch.shrink_to(PARTIAL_LINE_BYTES);
-        // At this pace, the compression finishes before the next rotation.
+        // Compress a little more of the rotated file than this batch contained, so that the
+        // compression finishes before the next rotation.
         self.pack(total + BATCH_BYTES as u64);
     }
 

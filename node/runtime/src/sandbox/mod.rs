@@ -32,7 +32,7 @@ use std::process::Command;
 /// The restrictions of one process. The order in which they are added does not matter, except among
 /// filters.
 ///
-/// It has no `Debug`, because the files of its root may hold credentials.
+/// This type does not implement `Debug`, because the files in its root may contain credentials.
 #[derive(Default)]
 #[must_use = "a sandbox does nothing until it is entered"]
 pub struct Sandbox {
@@ -110,8 +110,8 @@ impl Sandbox {
         Self { user_id: Some(id), ..self }
     }
 
-    /// Passes only the standard streams to the program. The process that started the daemon may
-    /// have left any file open.
+    /// Passes only the standard streams to the program, because the daemon may have inherited
+    /// arbitrary open files from the process that started it.
     pub fn without_inherited_files(self) -> Self {
         Self { closes_inherited_files: true, ..self }
     }
@@ -129,8 +129,8 @@ impl Sandbox {
         self
     }
 
-    /// Confines the calling thread and its later children, for good. Limits and the user apply to
-    /// the whole process.
+    /// Permanently confines the calling thread and its future children. Resource limits and the
+    /// user apply to the whole process.
     ///
     /// # Errors
     /// A restriction could not be applied. The thread is then only partly confined, and must not

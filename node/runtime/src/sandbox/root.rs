@@ -59,7 +59,8 @@ impl Bind {
         Self { flags: self.flags | MsFlags::MS_NOEXEC, ..self }
     }
 
-    /// Keeps the entries of the directory with these names from being renamed or removed.
+    /// Prevents the entries with these `names` in the bind-mounted directory from being renamed or
+    /// removed.
     pub fn pinning(self, names: impl IntoIterator<Item = OsString>) -> Self {
         Self { pinned: names.into_iter().collect(), ..self }
     }
@@ -196,9 +197,9 @@ impl Root {
 
     /// Makes the mount of the working directory read-only.
     ///
-    /// The kernel refuses that while a file on the mount is open for writing. A child that another
-    /// thread has forked in the meantime holds a copy of such a descriptor until it executes its
-    /// program.
+    /// The remount is retried, because the kernel refuses it while a file on the mount is open for
+    /// writing. A child that another thread has forked in the meantime holds a copy of such a
+    /// descriptor until it executes its program.
     fn seal(&self) -> nix::Result<()> {
         let has_devices = self.steps.iter().any(|step| matches!(step, Step::Device { .. }));
         let mut flags = REMOUNT | MsFlags::MS_RDONLY;
@@ -259,7 +260,7 @@ impl Step {
 }
 
 impl RootError<'_> {
-    /// The error, with the path of the host if there is one.
+    /// Converts this to an `io::Error` that includes the host path, if there is one.
     pub(super) fn described(&self) -> io::Error {
         let err = io::Error::from(self.errno);
         match self.from {

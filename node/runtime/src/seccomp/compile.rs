@@ -56,7 +56,7 @@ pub(crate) struct Program {
     flags: libc::c_ulong,
 }
 
-/// One rule of a system call: `action` when every comparison holds.
+/// One rule for a system call: `action` applies if all comparisons are true.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Rule {
     action: u32,
@@ -151,7 +151,7 @@ fn native_arch() -> Arch {
     if cfg!(target_arch = "x86_64") { Arch::ScmpArchX86_64 } else { Arch::ScmpArchAarch64 }
 }
 
-/// Each rule with the names of its system calls.
+/// Returns each rule of the profile, with the names of the system calls that it applies to.
 fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError> {
     let mut rules = Vec::new();
     for syscall in profile.syscalls().iter().flatten() {
@@ -316,7 +316,7 @@ impl Step {
     }
 }
 
-/// The 64-bit comparison as comparisons of 32-bit halves.
+/// Translates a 64-bit comparison into comparisons of its 32-bit halves.
 fn steps(comparison: &Comparison) -> Vec<Step> {
     use Target::{Fail, Next, Pass};
     let low_offset = OFFSET_ARGS + 8 * comparison.index;

@@ -49,8 +49,8 @@ fn verdict(caps: &[oci_spec::runtime::Capability], name: &str, arg0: u64) -> u32
     run(&program, arch, number.unwrap(), [arg0, 0, 0, 0, 0, 0])
 }
 
-/// The default profile of a machine whose own architecture is the first of `arches`, with further
-/// allowed calls.
+/// Compiles the default profile for a machine whose native architecture is the first of `arches`.
+/// The system calls in `further` are allowed too.
 fn default_program(arches: &[Arch], further: &[&str]) -> Program {
     let mut profile = default_profile(&capabilities::DEFAULT);
     let mut rules = profile.syscalls().clone().unwrap();

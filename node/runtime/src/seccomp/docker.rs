@@ -5,14 +5,15 @@ use super::compile::compile;
 use oci_spec::runtime::{Capability, LinuxSeccomp};
 use serde::{Deserialize, Serialize};
 
-/// This machine's name in `arches`, and the instruction sets that it runs.
+/// The name of this machine's architecture in a profile's `arches` list, and the instruction sets
+/// that the machine can run.
 const NATIVE: (&str, &[&str]) = if cfg!(target_arch = "x86_64") {
     ("amd64", &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"])
 } else {
     ("arm64", &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"])
 };
 
-/// Why a text is not a usable profile.
+/// An error in parsing or evaluating a seccomp profile.
 #[derive(Debug, thiserror::Error)]
 #[error("Decoding seccomp profile failed: {0}")]
 pub struct ProfileError(String);

@@ -89,9 +89,8 @@ const ARM_ONLY: &[&str] = &[
     "sync_file_range2",
 ];
 
-/// The arguments that `personality` may be called with: Linux and its 16-bit-uid form, either
-/// without address randomisation of 32-bit programs, and the value that queries the current
-/// personality.
+/// The arguments that `personality` may be called with: `PER_LINUX` and `PER_LINUX32`, each with
+/// and without `UNAME26`, and the value that queries the current personality.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Flags of `clone` that make namespaces: refused without CAP_SYS_ADMIN.
@@ -135,7 +134,7 @@ pub fn default_profile(caps: &[Capability]) -> LinuxSeccomp {
     profile
 }
 
-/// This machine's architecture and those whose programs it also runs.
+/// Returns this machine's architecture, and the other architectures whose programs it can run.
 fn architectures() -> Vec<Arch> {
     if cfg!(target_arch = "x86_64") {
         vec![Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32]

@@ -78,8 +78,8 @@ mod tests {
         assert_eq!(arm("sync_file_range2"), Some(341));
     }
 
-    /// The two ranges must not be mixed, because the compiler ends each range at the highest system
-    /// call number that a profile names in it.
+    /// ARM's ordinary and private system calls must stay in separate ranges, because the compiler
+    /// ends each range at the highest system call number that a profile names in it.
     #[test]
     fn the_private_calls_of_arm_stay_in_their_own_range() {
         assert_eq!(arm("set_tls"), None);

@@ -6,7 +6,7 @@ use oci_spec::runtime::{
 };
 use std::io;
 
-/// Holds if `argument & mask == value`.
+/// A condition on a system call's argument. It is true if `argument & mask == value`.
 #[derive(Debug, Clone, Copy)]
 pub struct Condition {
     /// The index of the system call's argument, counted from zero.

@@ -93,7 +93,7 @@ impl Connection {
         self.output.len() >= OUTPUT_BYTES_MAX
     }
 
-    /// Reads the available data; `false` when the client is gone.
+    /// Reads the available data. Returns `false` if the client has disconnected.
     pub(super) fn fill(&mut self) -> bool {
         let mut chunk = [0u8; READ_BYTES];
         match self.stream.read(&mut chunk) {
@@ -157,7 +157,7 @@ impl Connection {
         }
     }
 
-    /// Answers with descriptors; `false` when the client is gone.
+    /// Sends a response with descriptors attached. Returns `false` if the client has disconnected.
     pub(super) fn respond_with(&mut self, response: &Response, fds: &[OwnedFd]) -> bool {
         let Ok(frame) = proto::frame(response) else {
             return false;
@@ -206,7 +206,8 @@ impl Connection {
         self.closing = true;
     }
 
-    /// Sends as much as the client accepts now; `false` when it is gone.
+    /// Sends as much buffered output as the socket accepts. Returns `false` if the client has
+    /// disconnected.
     pub(super) fn flush(&mut self) -> bool {
         let mut sent = 0;
         let alive = loop {

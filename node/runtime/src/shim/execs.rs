@@ -27,7 +27,7 @@ impl Shim {
             return;
         }
         if self.execs.len() >= EXECS_MAX {
-            let message = format!("there are already {EXECS_MAX} exec'ed processes");
+            let message = format!("the container already has {EXECS_MAX} exec processes");
             self.refuse(id, RefusalKind::Invalid, &message);
             return;
         }
@@ -141,7 +141,7 @@ impl Shim {
         }
     }
 
-    /// An exec'ed process, or an orphan, has ended.
+    /// Handles the exit of an exec'ed process or of an orphan.
     pub(super) fn end_exec(&mut self, pid: i32, code: i32, signal: Option<i32>) {
         self.hear_exec(pid);
         let Some(at) = self.execs.iter().position(|exec| exec.pid == pid) else {
@@ -175,7 +175,8 @@ impl Shim {
     /// also raises `SIGCHLD`.
     pub(super) fn resume_supervisors(&self) {
         for exec in &self.execs {
-            // The id is that of an unreaped child, so no other process can have it.
+            // Signalling by pid is safe here: the process is an unreaped child, so its pid can't
+            // have been reused.
             kill(Pid::from_raw(exec.pid), Signal::SIGCONT).ok();
         }
     }

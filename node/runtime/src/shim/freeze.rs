@@ -1,5 +1,5 @@
-//! A freeze that the shim ends automatically: at its time limit, when its client disconnects, and
-//! before any signal is sent to the container.
+//! Freezes a container temporarily. The shim ends the freeze automatically: at its time limit, when
+//! its client disconnects, and before any signal is sent to the container.
 //!
 //! Nothing here waits for the kernel, so a process that is slow to freeze delays neither the time
 //! limit nor fencing.
@@ -14,7 +14,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(1);
 impl Shim {
     pub(super) fn begin_freeze(&mut self, id: u64, limit_ms: u64) {
         let Some(until) = Instant::now().checked_add(Duration::from_millis(limit_ms)) else {
-            return self.refuse(id, RefusalKind::Invalid, "the limit of the freeze is too long");
+            return self.refuse(id, RefusalKind::Invalid, "the freeze timeout is too long");
         };
         let refusal = if !matches!(self.phase, Phase::Running | Phase::Paused) {
             "the container is not running"
@@ -66,7 +66,7 @@ impl Shim {
     /// Runs after every round of the loop.
     pub(super) fn advance_freeze(&mut self) {
         if self.freeze.as_ref().is_some_and(|freeze| Instant::now() >= freeze.until) {
-            self.break_freeze("the limit of the freeze has passed");
+            self.break_freeze("the freeze timeout has expired");
         }
         match &mut self.freeze {
             None => {

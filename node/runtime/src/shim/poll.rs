@@ -9,7 +9,7 @@ use shoal_model::primitives::fencing;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::time::Duration;
 
-/// The owner of a descriptor that is ready.
+/// Identifies the event source that a polled descriptor belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PollToken {
     Signals,
@@ -87,7 +87,7 @@ impl Deadline {
         let flags = libc::TFD_CLOEXEC | libc::TFD_NONBLOCK;
         // SAFETY: the call takes integers and touches no memory.
         let raw = Errno::result(unsafe { libc::timerfd_create(libc::CLOCK_BOOTTIME, flags) })?;
-        // SAFETY: the kernel has just made this descriptor for us.
+        // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
         let timer = unsafe { OwnedFd::from_raw_fd(raw) };
         Ok(Self { timer, stop_signal, kill_at_ns: None })
     }

@@ -69,7 +69,8 @@ impl Shim {
                 }
             }
         }
-        // Input that arrived before the client left is still passed on.
+        // Keep a disconnected client's connection while it has buffered input, so that the input
+        // still reaches the container.
         let keep = self.connections.get(&id).is_some_and(|connection| {
             matches!(connection.role, Role::Attached { stdin: true, .. })
                 && connection.holds_input()
@@ -130,8 +131,8 @@ impl Shim {
                 self.phase = Phase::Starting;
                 self.starter = Some(id);
                 if let Some(connection) = self.connections.get_mut(&id) {
-                    // The role must not stay `Pending`, which is meant for the creation of the
-                    // container.
+                    // Reset the connection's role, because `Pending` marks a connection that is
+                    // waiting for the container to be created.
                     connection.role = Role::Control;
                 }
             }
@@ -164,7 +165,8 @@ impl Shim {
             }
         }
         if signal == libc::SIGKILL && self.phase == Phase::Paused {
-            // On v1 a frozen process dies only when it is thawed.
+            // Thaw the container, because on cgroup v1 a frozen process dies only after it is
+            // thawed.
             self.cgroup.freeze(false)?;
             self.phase = Phase::Running;
         }
@@ -270,7 +272,7 @@ impl Shim {
         self.kill_everything();
     }
 
-    /// Removes what is left, and lets the loop end.
+    /// Removes the container's control groups and runtime files. On success, the event loop ends.
     pub(super) fn delete(&mut self, id: u64) {
         let removed = cgroup::remove_dirs(&self.cgroup.dirs());
         let files = self.bundle.remove_run_files();

@@ -65,13 +65,14 @@ pub(super) fn become_shim() -> Result<(), Errno> {
 /// Takes the control connection from standard input, which becomes `/dev/null`. Returns once the
 /// bundle is written.
 fn control() -> io::Result<Connection> {
-    // SAFETY: our parent left the connection there; nothing else uses it.
+    // SAFETY: the parent process passed the connection as descriptor 0, and nothing else uses it.
     let socket = unsafe { OwnedFd::from_raw_fd(0) };
     let moved = socket.try_clone()?;
     let null = OpenOptions::new().read(true).open("/dev/null")?;
     // SAFETY: the call takes integers; the descriptor that is replaced was cloned above.
     let replaced = Errno::result(unsafe { libc::dup2(std::os::fd::AsRawFd::as_raw_fd(&null), 0) });
-    // Standard input stays open: it belongs to the process, not to this value.
+    // `socket` is not dropped, because that would close descriptor 0, which must stay open as
+    // standard input.
     std::mem::forget(socket);
     replaced?;
     let mut stream = UnixStream::from(moved);

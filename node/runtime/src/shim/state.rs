@@ -99,7 +99,7 @@ pub(super) struct Shim {
     pub(super) next_connection: u64,
     pub(super) execs: Vec<ExecProcess>,
     pub(super) exit: Option<Exit>,
-    /// Why the container was not made or not started.
+    /// Why the container could not be created or started.
     pub(super) failure: Option<Failure>,
     /// The connection that waits for the result of `Start`.
     pub(super) starter: Option<u64>,
@@ -273,7 +273,7 @@ impl Shim {
                         (true, 0)
                     }
                     Ok(Stdin::Data(data)) => match self.streams.input() {
-                        // There is no reader left: input is discarded, as with a closed pipe.
+                        // The container's input is closed, so the data is discarded.
                         None => (true, data.len()),
                         Some(fd) => match nix::unistd::write(fd, data) {
                             Ok(count) => (true, count),
@@ -506,7 +506,7 @@ impl Shim {
             return;
         }
         self.is_abandoned = true;
-        self.break_freeze("the container has lost its client");
+        self.break_freeze("the container's client has disconnected");
         match self.deadline.expire_within(grace) {
             Ok(Some(stop_signal)) => {
                 // A container with a terminal gets `SIGHUP`: an interactive shell ignores

@@ -17,13 +17,13 @@ pub(super) struct Streams {
     pub(super) stdin: Option<OwnedFd>,
     pub(super) stdout: Option<OwnedFd>,
     pub(super) stderr: Option<OwnedFd>,
-    /// Reads and writes go here when the container has a terminal.
+    /// The terminal, if the container has one. All input and output then go through it.
     pub(super) terminal: Option<OwnedFd>,
-    /// With a terminal: whether input is accepted.
+    /// Whether input is accepted. Only applies if the container has a terminal.
     pub(super) input_allowed: bool,
 }
 
-/// Pipes for a process; a stream that is not wanted is `/dev/null`.
+/// Creates the stdio pipes for a process. A stream that is not wanted is connected to `/dev/null`.
 pub(super) fn pipes(
     null: &Null,
     stdin: bool,
@@ -68,7 +68,7 @@ pub(super) enum Taken {
 }
 
 impl Streams {
-    /// Where output of `kind` is read.
+    /// Returns the descriptor from which output of this `kind` is read.
     pub(super) fn output(&self, kind: StreamKind) -> Option<BorrowedFd<'_>> {
         let fd = match kind {
             StreamKind::Stdout => self.terminal.as_ref().or(self.stdout.as_ref()),

@@ -1,4 +1,5 @@
-//! A bundle with a busybox root, removed with everything that belongs to it.
+//! The test fixture: a bundle with a busybox root file system. Dropping it removes the bundle and
+//! everything that belongs to it.
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
@@ -14,7 +15,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// No step of a test takes longer, unless it hangs.
+/// The timeout for each step of a test. Only a step that hangs takes longer.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -26,7 +27,7 @@ pub(crate) struct Fixture {
     pub(crate) shim: ShimSpec,
 }
 
-/// The program that becomes the shim: built beside this test.
+/// Returns the path of the shim executable, which is built next to this test binary.
 pub(crate) fn exe() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     test.parent().unwrap().parent().unwrap().join("examples/shim")
@@ -74,7 +75,7 @@ fn start_ticks(pid: i64) -> Option<u64> {
 pub(crate) struct HostMount(PathBuf);
 
 impl HostMount {
-    /// A tmpfs of `kib` KiB at `path`, whose mounts and unmounts others share.
+    /// Mounts a tmpfs of `kib` KiB at `path`, with shared propagation.
     pub(crate) fn tmpfs(path: PathBuf, kib: u32) -> Self {
         std::fs::create_dir_all(&path).unwrap();
         let size = format!("size={kib}k");
@@ -165,7 +166,8 @@ impl Fixture {
         ShimHandle::spawn(self.options()).await
     }
 
-    /// Runs the container to its end and removes it: exit, standard output, standard error.
+    /// Runs the container until it exits, and removes it. Returns its exit status, standard output
+    /// and standard error.
     pub(crate) async fn run(&self) -> (Exit, String, String) {
         let handle = self.spawn().await;
         let options = AttachOptions { stdin: false, stdout: true, stderr: true };
@@ -187,12 +189,13 @@ impl Fixture {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
-    /// Nothing of the container is left.
+    /// Asserts that the container has left nothing behind.
     pub(crate) fn assert_clean(&self) {
         self.assert_clean_but(Path::new("/no/mount"));
     }
 
-    /// Nothing of the container is left; the test itself has something mounted at `own`.
+    /// Asserts that the container has left nothing behind. The test's own mount at `own` is
+    /// ignored.
     pub(crate) fn assert_clean_but(&self, own: &Path) {
         for path in self.cgroups() {
             assert!(!path.exists(), "{} is left", path.display());
@@ -240,12 +243,12 @@ const APPLETS: &[&str] = &[
     "sed", "sort", "readlink", "stat", "tail", "seq", "ip", "awk", "trap", "printf", "rm", "date",
 ];
 
-/// `future`, which must not take longer than [`WAIT_MAX`].
+/// Awaits `future`, and panics if it takes longer than [`WAIT_MAX`].
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(WAIT_MAX, future).await.expect("took too long")
 }
 
-/// Waits until `condition` holds, looking every few milliseconds.
+/// Waits until `condition` is true, polling every few milliseconds.
 pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {

@@ -171,7 +171,7 @@ async fn more_layers_than_fit_into_mount_options_are_stacked_in_order() {
         std::fs::write(layer.join("top"), format!("{number}\n")).unwrap();
         lower.push(layer);
     }
-    // Separators of mount options in a name.
+    // Add a layer whose name contains the characters that act as separators in mount options.
     let odd = fixture.path("odd,name:with\\all");
     std::fs::create_dir_all(&odd).unwrap();
     std::fs::write(odd.join("odd"), "odd\n").unwrap();

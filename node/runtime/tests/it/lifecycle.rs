@@ -1,4 +1,5 @@
-//! Starting, ending, streams, signals, and what outlives whom.
+//! Tests a container's start, exit, streams and signals, and which processes survive the exit of
+//! others.
 
 use crate::fixture::{Fixture, exe, until, within};
 use nix::sys::signal::{Signal, kill};
@@ -347,7 +348,7 @@ async fn a_client_that_leaves_does_not_stop_the_container() {
 
 const OUTPUT: AttachOptions = AttachOptions { stdin: false, stdout: true, stderr: true };
 
-/// Bytes until the end of the output.
+/// Reads the output to its end, and returns the number of bytes.
 async fn count(streams: &mut shoal_runtime::AttachStreams) -> usize {
     let mut sum = 0;
     while let Some((_, bytes)) = within(streams.output.next()).await.unwrap() {

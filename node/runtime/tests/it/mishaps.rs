@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 struct Daemon(Child);
 
 impl Daemon {
-    /// Returns when the container's program runs.
+    /// Starts the daemon, and returns once the container's program is running.
     fn start(fixture: &Fixture, lease: Option<Duration>) -> Self {
         fixture.bundle().write(&fixture.spec, &fixture.shim).unwrap();
         let mut command = Command::new(exe());
@@ -130,7 +130,7 @@ async fn a_full_disk_costs_log_lines_and_nothing_else() {
     assert!(handle.is_running().await.unwrap());
     let full = std::fs::metadata(&log).unwrap().len();
     assert!((32 << 10..=64 << 10).contains(&full), "{full}");
-    // Once the disk has space again, the log gets whole records.
+    // Free the disk space. The log must then receive complete records again.
     std::fs::remove_file(&filler).unwrap();
     streams.input.write(b"\n").await.unwrap();
     assert_eq!(within(handle.wait()).await.unwrap().code, 6);
@@ -192,7 +192,8 @@ async fn every_further_stage_that_fails_leaves_nothing_and_is_named() {
     }
 }
 
-/// Making this container hangs: the list of users is a pipe with no writer.
+/// Returns a container whose creation hangs, because its `/etc/passwd` is a named pipe with no
+/// writer.
 fn hanging() -> Fixture {
     let fixture = Fixture::sh("true");
     let path = fixture.path("base/etc/passwd");

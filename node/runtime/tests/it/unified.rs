@@ -1,6 +1,6 @@
-//! Control groups of the second generation. A shim finds them where a host has nothing else; on
-//! other hosts in a mount namespace whose `/sys/fs/cgroup` is this host's unified hierarchy, with
-//! or without controllers in it.
+//! Tests with cgroup v2. On a host that has only cgroup v2, the shim uses it directly. On other
+//! hosts, the shim runs in a mount namespace whose `/sys/fs/cgroup` is the host's unified
+//! hierarchy, which may or may not have controllers.
 
 use crate::fixture::{Fixture, WAIT_MAX, until, within};
 use nix::mount::{MsFlags, mount};
@@ -11,7 +11,8 @@ use tokio::io::AsyncReadExt as _;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Shows this thread and its children only the unified hierarchy; `None` on hosts without one.
+/// Makes the unified (v2) hierarchy the only one visible to this thread and its children. Returns
+/// `None` if the host has no unified hierarchy.
 fn unified() -> Option<&'static Path> {
     let root = Path::new(ROOT);
     let both = Path::new(ROOT).join("unified");

@@ -38,7 +38,7 @@ pub(super) struct Record {
     /// take hours to reach the damage again.
     #[serde(default, with = "Added::<9, 939>")]
     pub(super) is_damaged: bool,
-    /// The serial of the transfer that brought the copy.
+    /// The serial number of the transfer that delivered this copy.
     #[serde(default, with = "Added::<10, 296>")]
     pub(super) serial: Option<Serial>,
     /// The volume's name. It is needed to name the retained volume if the copy is retained while no
@@ -95,7 +95,7 @@ impl CopyStore {
         read.map(Some).map_err(VolumeError::disk("read", path))
     }
 
-    /// The copy, if there is one and its snapshot can be found.
+    /// Opens the standby copy. Returns `None` if there is no copy, or its snapshot can't be found.
     pub(super) fn open(&self) -> Result<Option<(Store, Record)>> {
         let Some(mut record) = self.record()? else { return Ok(None) };
         let store = Store::open(&self.dir.join(&record.home))?;
@@ -105,8 +105,8 @@ impl CopyStore {
         Ok(newest.is_some_and(|snapshot| present.contains(&snapshot)).then_some((store, record)))
     }
 
-    /// Frees space for an incremental snapshot based on `parent`. Returns the directory of the
-    /// store too.
+    /// Frees space for an incremental snapshot based on `parent`. Returns the store and its
+    /// directory.
     pub(super) fn prepare_difference(&self, parent: &str) -> Result<(Store, String)> {
         let has_parent = |(_, record): &(Store, Record)| {
             record.snapshots.iter().any(|snapshot| snapshot == parent)

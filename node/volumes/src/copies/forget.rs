@@ -44,7 +44,8 @@ impl Forgetter {
         self.known.extend(&keep);
         let mut outcome = Ok(());
         for volume_id in present.into_iter().filter(|it| !keep.contains(it)) {
-            // A copy that can't be mounted must not hold up the others.
+            // Continue after an error, so that a copy that can't be mounted does not block the
+            // cleanup of the other copies.
             outcome = outcome.and(self.forget(engine, volume_id).await);
         }
         self.has_warned = true;
@@ -100,6 +101,10 @@ async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
     engine.volume_stage(stage).await?;
     engine.volume_seal(operation).await?;
     let aside = engine.volume_set_staged_aside(operation).await?;
-    tracing::warn!(%volume_id, aside, "kept an unknown standby copy as a retained volume");
+    tracing::warn!(
+        %volume_id,
+        aside,
+        "the cluster has no record of this standby copy; kept its data as a separate volume"
+    );
     Ok(true)
 }

@@ -62,7 +62,8 @@ pub(super) async fn run(members: Vec<Context>) {
 struct Holder {
     members: Vec<Member>,
     round: watch::Sender<Round>,
-    /// The indexes in `members` of the volumes for which the last round was attempted.
+    /// The indexes in `members` of the volumes that were included in the last attempt to take
+    /// snapshots.
     taken_for: Vec<usize>,
     /// For each standby, the volumes that are sent to it, and the sender's task.
     lanes: BTreeMap<NodeId, (Vec<VolumeId>, AbortOnDropHandle<()>)>,
@@ -73,7 +74,7 @@ struct Holder {
 }
 
 impl Holder {
-    /// Does what is due, and returns the time until the next step.
+    /// Performs the replication work that is due, and returns the time until the next step.
     async fn step(&mut self) -> Duration {
         let mut active = Vec::new();
         let mut periods = Vec::new();
@@ -83,8 +84,8 @@ impl Holder {
                 periods.push(every);
             }
         }
-        // This is done before the next freeze, which could otherwise delay stopping the senders of
-        // a volume that has deleted its snapshots.
+        // Update the senders before the next freeze. The freeze could otherwise delay stopping the
+        // senders of a volume that has deleted its snapshots.
         self.arrange_lanes();
         let Some(every) = periods.into_iter().min() else {
             self.taken_for.clear();
@@ -117,8 +118,8 @@ impl Holder {
         }
     }
 
-    /// Takes a snapshot of each of these members, unless none of them has changed since its newest
-    /// snapshot.
+    /// Takes a snapshot of each member in `active`. Does nothing if none of them has changed since
+    /// its newest snapshot.
     async fn refresh(&mut self, active: &[usize]) {
         let as_of = Instant::now();
         let mut is_current = self.freeze_problem.is_none();
@@ -153,7 +154,7 @@ impl Holder {
             tracing::debug!(?pause, "containers were frozen for the snapshots of their volumes");
             self.rests_until = Instant::now() + pause * REST_FACTOR;
             self.freeze_problem =
-                taken.as_ref().err().map(|why| format!("freezing its tasks failed, as {why}"));
+                taken.as_ref().err().map(|why| format!("failed to freeze its tasks: {why}"));
             if let Ok(taken) = taken {
                 return taken;
             }

@@ -52,7 +52,7 @@ pub(super) struct Snapshots {
 /// The snapshots that the standbys of a group should receive.
 #[derive(Clone)]
 pub(super) struct Round {
-    /// Each volume still matched its newest snapshot at this time or later.
+    /// The time at which every volume was last known to match its newest snapshot.
     pub(super) as_of: Instant,
     pub(super) volumes: BTreeMap<VolumeId, Snapshots>,
 }
@@ -68,7 +68,8 @@ pub(super) struct Lane {
 pub(super) struct Track {
     pub(super) ctx: Context,
     pub(super) store: Store,
-    /// The time up to which the volume's bandwidth limit has been used up, by all senders together.
+    /// The time up to which bandwidth has been reserved under the volume's limit. All senders of
+    /// the volume share this value.
     pub(super) used_until: Arc<Mutex<Instant>>,
     /// The snapshots that the standby may have. After the standby's first `Offer`, there are at
     /// most two.
@@ -87,7 +88,7 @@ struct Opened {
     serial: Serial,
 }
 
-/// A stream on which the standby has been told what it will receive.
+/// A stream on which the transfer plan has been sent to the standby.
 struct Planned {
     stream: RpcStream,
     /// The snapshot to send and its parent, or `None` if the standby already has the snapshot.
@@ -184,14 +185,14 @@ impl Track {
         let noted = serials::read(&self.ctx, self.store.home()).await?.remove(&standby);
         let Some(serial) = next_serial(self.ctx.marker.epoch, noted, received) else {
             self.ctx.report(|report| report.newer_copy = Some(standby));
-            let text = "it is newer than the volume, whose disk was reverted to an earlier state; \
-                 see `shoal status`";
+            let text = "the standby copy is newer than the volume, because the volume's disk was \
+                 reverted to an earlier state; see `shoal status`";
             return Err(VolumeError::Failed(text.to_owned()));
         };
         Ok(Opened { stream, offered, standby, serial })
     }
 
-    /// Tells the standby what it will receive. `common` is the group's common snapshot, which the
+    /// Sends the transfer plan to the standby. `common` is the group's common snapshot, which the
     /// standby must keep.
     async fn plan(
         &mut self,
@@ -243,7 +244,7 @@ impl Track {
         });
     }
 
-    /// Returns the checksum of what it has sent.
+    /// Streams the output of `btrfs send` to the standby, and returns its checksum.
     async fn pump(
         &self,
         stream: &mut RpcStream,

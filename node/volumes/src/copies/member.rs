@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// sender, plus the newest.
 const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
 
-/// A volume of a group.
+/// One volume of a replication group, on its primary node.
 pub(super) struct Member {
     pub(super) ctx: Context,
     /// The volume's snapshot store. It is `None` until it has been opened successfully.
@@ -94,7 +94,7 @@ impl Member {
         self.on_store(move |store| Ok(store.is_unchanged_since(&name)?)).await.unwrap_or(false)
     }
 
-    /// Writes dirty pages out, which a snapshot would otherwise have to do.
+    /// Flushes dirty pages to disk in advance, so that taking a snapshot does not have to.
     pub(super) async fn sync(&self) -> Result<()> {
         self.on_store(|store| Ok(store.sync()?)).await
     }
@@ -104,7 +104,8 @@ impl Member {
         self.on_store(move |store| Ok(store.snapshot(&wire::name(id))?)).await.map(|()| id)
     }
 
-    /// Makes a snapshot the newest, or reports why it could not be taken.
+    /// Records the snapshot in `taken` as the volume's newest, or reports why it could not be
+    /// taken.
     pub(super) fn accept(&mut self, taken: Result<u128>) {
         self.newest = taken.inspect_err(|err| self.report(err)).ok();
         if let Some(id) = self.newest {
@@ -131,8 +132,8 @@ impl Member {
         })
     }
 
-    /// Removes the snapshots that no sender has pinned, except the newest. One that is still busy
-    /// is removed in a later step.
+    /// Removes the snapshots that no sender has pinned, except the newest. A snapshot that is still
+    /// busy is removed in a later step.
     pub(super) async fn prune(&mut self) {
         if self.newest.is_none() {
             return;
@@ -145,8 +146,8 @@ impl Member {
         }
     }
 
-    /// Removes all snapshots of the volume. One that is being sent can't be removed yet, but its
-    /// sender is stopped in this step, so the next step removes it.
+    /// Removes all snapshots of the volume. A snapshot that is being sent can't be removed yet, but
+    /// its sender is stopped in this step, so the next step removes it.
     async fn give_up_snapshots(&mut self) -> Result<()> {
         self.pins.clear();
         self.newest = None;

@@ -57,7 +57,7 @@ impl Outgoing {
         self.on_store(|store| Ok(store.keep_only(&[])?)).await
     }
 
-    /// Makes a pass.
+    /// Runs one pass of the move, which sends a snapshot to the target node.
     ///
     /// # Errors
     /// A permanent error means that this move can't continue with snapshots.
@@ -86,7 +86,7 @@ impl Outgoing {
                 let parent = store.snapshots().into_iter().find(|own| offered.contains(own));
                 if parent.is_none() && pass == Pass::Last {
                     return Err(VolumeError::Failed(
-                        "the target has lost what it was sent".to_owned(),
+                        "the target node no longer has the snapshot that was sent to it".to_owned(),
                     ));
                 }
                 let name = wire::name(snapshot);
@@ -119,7 +119,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Returns once the tasks need the disk space that the snapshots use.
+    /// Waits until the volume's tasks need the disk space that the snapshots use.
     async fn until_crowded(&self) -> VolumeError {
         loop {
             let space = self.on_store(|store| Ok(store.space()?)).await;
@@ -153,8 +153,8 @@ pub(crate) async fn has_snapshots(staged: &StagedVolume) -> Result<bool> {
 /// Runs the target's side of a pass. After the last pass, the snapshot becomes the staged volume's
 /// data. The caller must send the `()` response.
 ///
-/// `refusal` is why an earlier pass failed on this node. Returns `false` if the primary node was
-/// told to send files instead.
+/// `refusal` is the error with which an earlier pass failed on this node. Returns `false` if this
+/// node has asked the primary node to send files instead of snapshots.
 pub(crate) async fn receive(
     context: &Context,
     mut staged: StagedVolume,
@@ -216,9 +216,9 @@ fn obstacle(context: &Context, staged: &StagedVolume, has_begun: bool) -> Option
     let has_programs = btrfs::support(context.data_root()) != BtrfsSupport::NoPrograms;
     let has_files = || fs::read_dir(&staged.data).is_ok_and(|mut files| files.next().is_some());
     if !has_programs || (!has_begun && btrfs::layout(&staged.home) != Layout::Btrfs) {
-        Some("the target does not keep the volume on btrfs, or lacks btrfs-progs".to_owned())
+        Some("the target node does not store the volume on btrfs, or lacks btrfs-progs".to_owned())
     } else {
         (!has_begun && has_files())
-            .then(|| "the target has already started a file-by-file transfer".to_owned())
+            .then(|| "the target node has already started a file-by-file transfer".to_owned())
     }
 }

@@ -23,7 +23,7 @@ use std::{fs, io};
 const ASK_WAIT_MAX: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
-/// The standby that has newer data than the volume in `home`.
+/// Returns a standby that has newer data than the volume in `home`, if there is one.
 ///
 /// If this machine is the only manager, a rollback of its disk also rolls back the cluster's record
 /// of the volume. So before the volume is opened after a reboot, the standbys are asked as well.
@@ -62,13 +62,13 @@ async fn ask(ctx: &Context, standby: NodeId) -> Option<Serial> {
     }
 }
 
-/// The last transfer to each standby.
+/// Reads the serial number of the last transfer to each standby.
 pub(super) async fn read(ctx: &Context, home: &Path) -> Result<BTreeMap<NodeId, Serial>> {
     let (volume_id, home) = (ctx.marker.volume_id, home.to_owned());
     blocking(move || notes(&home, volume_id).map_err(VolumeError::disk("read", &home))).await
 }
 
-/// Durably notes a transfer that is about to begin.
+/// Durably records a transfer that is about to begin.
 pub(super) async fn note(
     ctx: &Context,
     home: &Path,

@@ -34,7 +34,8 @@ const SCRUB_PERIOD: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// the node's tasks.
 const SCRUB_REST_FACTOR: u32 = 19;
 
-/// How long a stream writes to a btrfs data root before its free space is brought up to date.
+/// How long a stream may write to a btrfs data root before the file system is synced, which updates
+/// its count of free space.
 const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum age that is reported; greater ages are capped. Every clock can subtract this
@@ -62,7 +63,8 @@ pub(crate) async fn keep(ctx: &Context) -> Infallible {
     }
 }
 
-/// Keeps reporting the first of these paths that the node lacks.
+/// Periodically checks the bind mount `paths`, and reports the first that does not exist on this
+/// node.
 pub(crate) async fn watch_binds(ctx: &Context, paths: Vec<String>) {
     while !paths.is_empty() {
         let mut paths = paths.clone().into_iter();
@@ -197,7 +199,7 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     if volume.status.operation.is_some_and(|operation| {
         operation.source == DataSource::Copy && operation.target == ctx.node_id
     }) {
-        return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
+        return Err(VolumeError::Unavailable("the standby copy is being promoted".to_owned()));
     }
     let size_bytes = volume.policy.image_size_bytes();
     let own = offer(ctx, size_bytes).await?;
@@ -279,7 +281,8 @@ async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Offer> {
     .await
 }
 
-/// Feeds `btrfs receive`. Only a failure of that program is [`VolumeError::Failed`].
+/// Pipes the stream into `btrfs receive`. Only a failure of that program is returned as
+/// [`VolumeError::Failed`].
 pub(super) async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
     let mut child = wire::start(store.receiver()?)?;
     let input = child.stdin.take();
@@ -304,7 +307,7 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
         if !store.is_image() {
             let space = store.space()?;
             if space.free_bytes < space.reserve_bytes {
-                let text = "the disk is nearly full; free some";
+                let text = "the disk is nearly full; free some space";
                 return Err(VolumeError::Unavailable(text.to_owned()));
             }
             // The store is synced regularly to keep its free space accurate. btrfs counts dirty
@@ -316,7 +319,8 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
                 (unsynced_bytes, synced_at) = (0, Instant::now());
             }
         }
-        // If the program has stopped reading, its own error explains why.
+        // A write error is ignored. It means that `btrfs receive` has stopped reading, and the
+        // program's own error gives the cause.
         if let Some(pipe) = &mut input
             && pipe.write_all(&data).await.is_err()
         {

@@ -13,7 +13,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// Keeps reporting which of the images the node has, and fetches the others.
+/// Fetches the `images` that this node lacks, and keeps reporting which ones it has.
 pub(crate) async fn fetch_images(ctx: &Context, runtime: &EngineRuntime, images: Vec<String>) {
     let look = || {
         let (present, missing): (Vec<String>, Vec<String>) =
@@ -32,7 +32,7 @@ pub(crate) async fn fetch_images(ctx: &Context, runtime: &EngineRuntime, images:
             let auth = auths.iter().find(|(name, _)| *name == image).map(|(_, auth)| auth);
             if let Err(err) = runtime.provide_image(&image, auth).await {
                 let problem =
-                    format!("a failover needs image `{image}`, which it can't get: {err}");
+                    format!("failed to get image `{image}`, which is needed for a failover: {err}");
                 ctx.report(|report| report.image_problem = Some(problem));
             }
         }

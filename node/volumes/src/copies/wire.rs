@@ -22,13 +22,13 @@ use tokio::process::{Child, ChildStdout, Command};
 /// The maximum size of one piece of the output of `btrfs send`. It equals the capacity of a pipe.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// What a standby has.
+/// A standby's description of its copy, sent at the start of a stream.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Offer {
     /// The snapshots that the standby can use as the parent of an incremental transfer, the newest
     /// first.
     pub(super) snapshots: Vec<String>,
-    /// The serial of the transfer that brought the standby's copy.
+    /// The serial number of the transfer that delivered the standby's copy.
     #[serde(default, with = "Added::<10, 294>")]
     pub(super) serial: Option<Serial>,
 }
@@ -36,7 +36,7 @@ pub(super) struct Offer {
 /// Describes the snapshot that the standby should have after the transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
-    /// The snapshot's id. It is random, so that one name never means two contents.
+    /// The snapshot's id. It is random, so that two different snapshots never get the same name.
     pub(super) snapshot: u128,
     /// The parent for an incremental transfer, chosen from the standby's offer. With `None`,
     /// everything is sent.
@@ -94,7 +94,7 @@ pub(super) async fn read_piece(
     output: &mut Option<ChildStdout>,
     checksum: &mut Checksum,
 ) -> Result<Option<Bytes>> {
-    let broken = || VolumeError::Unavailable("`btrfs send` can't be read".to_owned());
+    let broken = || VolumeError::Unavailable("the output of `btrfs send` can't be read".to_owned());
     let mut data = BytesMut::with_capacity(PIECE_BYTES_MAX);
     output.as_mut().ok_or_else(broken)?.read_buf(&mut data).await.map_err(|_| broken())?;
     checksum.add(&data);
@@ -130,7 +130,8 @@ pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
         printable(&String::from_utf8_lossy(&stderr).trim().replace('\n', "; "), REASON_CHARS_MAX);
     // Error 5 is EIO, which btrfs returns for a block with a wrong checksum.
     let damage = if stderr.contains("send ioctl failed with -5:") {
-        "the volume itself has files that can't be read, so keep its backups and earlier data; "
+        "the volume itself has unreadable files, so do not delete its backups or its earlier \
+         data; "
     } else {
         ""
     };

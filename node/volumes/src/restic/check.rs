@@ -45,7 +45,7 @@ impl Restic {
                 return Ok(outcome(Some(gist(&ended.error_output))));
             }
         }
-        Err(self.failure("check", "old backups were removed during each attempt"))
+        Err(self.failure("check", "every attempt was disturbed by the removal of old backups"))
     }
 
     /// The ids of the repository's files of one kind.

@@ -178,7 +178,8 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
             _ => break None,
         }
     };
-    // This thread is still in the program's root. Most calls leave no log.
+    // The log can be opened by its path in the jail, because this thread is still in the program's
+    // root. A missing file is ignored, since most calls write no log.
     let mut log = Vec::new();
     drop(
         File::open(CHILD_LOG).and_then(|it| it.take(STDERR_BYTES_MAX as u64).read_to_end(&mut log)),
@@ -231,7 +232,7 @@ impl Process {
         // restic gets `SIGKILL`, because with time to wind down it could still save a snapshot of
         // files that are being removed.
         if let Err(err) = killpg(self.pid, Signal::SIGKILL) {
-            tracing::trace!(%err, "restic had ended already");
+            tracing::trace!(%err, "restic had already exited");
         }
     }
 }
@@ -250,7 +251,7 @@ fn end_after(refusal: Refusal, pid: Pid) {
         Refusal::Data => kill(pid, Signal::SIGINT),
     };
     if let Err(err) = sent {
-        tracing::trace!(%err, "restic had ended already");
+        tracing::trace!(%err, "restic had already exited");
     }
 }
 

@@ -1,5 +1,5 @@
-//! The program restic, version 0.14 or newer. Each call runs in a [`jail`], and ends when its
-//! future is dropped.
+//! Runs restic, version 0.14 or newer. Each call runs in a [`jail`], and ends when its future is
+//! dropped.
 //!
 //! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing
 //! in a repository.
@@ -42,7 +42,7 @@ use tokio::time::{Instant, sleep};
 /// The directory that contains a volume's files in a snapshot. The directory is itself an entry in
 /// the snapshot, so its owner and mode are preserved.
 const VOLUME: &str = "/volume";
-/// Where a restore puts that directory.
+/// The path to which a restore writes the volume's files, inside the jail.
 const RESTORED_VOLUME: &str = "/restored/volume";
 const PROGRAM: &str = "/restic";
 const DIRECTORY: &str = "/repository";
@@ -74,7 +74,7 @@ const FORGOTTEN_MAX: usize = 5_000;
 /// Produces the content of a backup. It is called once for each attempt.
 pub(crate) type Feed<'a> = &'a (dyn Fn() -> Result<BoxStream<'static, io::Result<Bytes>>> + Sync);
 
-/// What goes into a backup.
+/// The source of a backup's data.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
     /// A directory that does not change during the backup.
@@ -89,13 +89,13 @@ pub(crate) enum Content<'a> {
 pub(crate) struct Restic {
     location: String,
     directory: Option<PathBuf>,
-    /// What all calls have in common.
+    /// The jail settings that all restic calls share.
     jail: Jail,
-    /// A call has found that the repository forbids deleting.
+    /// Whether a restic call has found that the repository forbids deletion.
     is_append_only: AtomicBool,
 }
 
-/// One run of the program.
+/// One invocation of restic.
 #[derive(Default)]
 struct Call<'a> {
     args: Vec<String>,
@@ -128,9 +128,8 @@ impl Call<'_> {
 impl Restic {
     pub(crate) fn new(location: &str, credentials: &Credentials) -> Result<Self> {
         let place = RepositoryLocation::parse(location);
-        let place = place.map_err(|why| {
-            VolumeError::Failed(format!("invalid location of a repository: {why}"))
-        })?;
+        let place = place
+            .map_err(|why| VolumeError::Failed(format!("invalid repository location: {why}")))?;
         let mut variables = credentials.variables.0.clone();
         let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
         let directory =
@@ -157,7 +156,8 @@ impl Restic {
         if let RepositoryLocation::Sftp { login, port } = place {
             let (Some(key), Some(known_hosts)) = (&credentials.ssh_key, known_hosts) else {
                 return Err(VolumeError::Failed(format!(
-                    "`{location}` needs a line {SSH_KNOWN_HOSTS}=… and a private key among the credentials"
+                    "the credentials for `{location}` must include a line {SSH_KNOWN_HOSTS}=… and \
+                     a private key"
                 )));
             };
             jail.binds.push(program("/ssh", "openssh-client")?);
@@ -222,7 +222,7 @@ impl Restic {
             let directory = directory.display();
             let dir = dir.display();
             Err(VolumeError::Failed(format!(
-                "repository `{directory}` lies inside `{dir}`: use a directory on another disk"
+                "repository `{directory}` is inside `{dir}`: use a directory on another disk"
             )))
         })
         .await
@@ -249,8 +249,8 @@ impl Restic {
     ) -> Result<Option<String>> {
         if backups.last_success.is_some() && !(self.is_directory() && on_another_node) {
             return Err(VolumeError::Failed(format!(
-                "repository `{}` had backups, and is gone or has lost its file `config`: bring it back, or turn the \
-                 backups off and on to begin a new one",
+                "repository `{}` had backups, but is now missing or has lost its file `config`: \
+                 restore the repository, or turn backups off and on to create a new one",
                 self.location
             )));
         }
@@ -266,7 +266,7 @@ impl Restic {
         }
         self.check("create", &self.run(&Call::writing(&["init"])).await?.0)?;
         let warning = format!(
-            "the earlier backups are not in `{}` on this node, so a new repository was made",
+            "the earlier backups are not in `{}` on this node, so a new repository was created",
             self.location
         );
         Ok(backups.last_success.is_some().then_some(warning))
@@ -334,7 +334,7 @@ impl Restic {
             Ok(()) if !self.is_append_only() => self.failure("back up to", &why),
             _ => self.failure(
                 "back up to",
-                &format!("snapshot `{id}` lacks files: remove it with `restic forget`: {why}"),
+                &format!("snapshot `{id}` is incomplete (remove it with `restic forget`): {why}"),
             ),
         }
     }
@@ -351,8 +351,8 @@ impl Restic {
         Ok(())
     }
 
-    /// Runs a call that takes an exclusive lock. It must run after a backup, because the backup
-    /// shows whether the repository allows locks to be deleted again.
+    /// Runs a restic call that takes an exclusive lock. It must run after a backup, because the
+    /// backup reveals whether the repository allows lock files to be deleted.
     async fn delete(&self, call: &Call<'_>, wait_max: Duration) -> Result<()> {
         if self.is_append_only() {
             return Ok(());
@@ -494,8 +494,9 @@ impl Restic {
             .clone()
             .map(|from| Bind::new(from, DIRECTORY).writable(call.writes).without_symlinks());
         jail.binds.extend(directory.into_iter().chain(call.bind.clone()));
-        // Only these long calls get a low priority. A user waits for a list or a restore, and other
-        // nodes wait for the short calls that hold a lock.
+        // Only long-running commands get a low priority. Listings and restores don't, because a
+        // user is waiting for them. Short calls that hold a lock don't either, because other nodes
+        // are waiting for the lock.
         let command = call.args.iter().find(|arg| !arg.starts_with('-'));
         jail.gives_way |=
             command.is_some_and(|command| ["backup", "prune", "check"].contains(&command.as_str()));
@@ -506,11 +507,11 @@ impl Restic {
     fn check(&self, action: &str, ended: &Ended) -> Result<()> {
         let why = match Trouble::of(ended) {
             _ if ended.code == Some(0) => return Ok(()),
-            Trouble::Missing => "there is none at this location".to_owned(),
+            Trouble::Missing => "there is no repository at this location".to_owned(),
             Trouble::WrongPassword => {
                 format!("wrong password: check {PASSWORD} in the credentials")
             }
-            Trouble::Locked => "another run of restic holds its lock".to_owned(),
+            Trouble::Locked => "it is locked by another restic process".to_owned(),
             Trouble::Other => gist(&ended.error_output),
         };
         Err(self.failure(action, &why))
@@ -529,7 +530,7 @@ impl Restic {
     }
 }
 
-/// Which of the programs that backups may need are installed on this machine now.
+/// Returns which of the external programs for backups are currently installed on this machine.
 pub fn installed_programs() -> Programs {
     let is_installed = |inside| program(inside, "").is_ok();
     Programs { has_restic: is_installed(PROGRAM), has_ssh: is_installed("/ssh") }

@@ -20,7 +20,7 @@ const ABSENT: [&str; 5] = [
     "specified bucket does not exist",
 ];
 
-/// Why a call has failed.
+/// The cause of a failed restic call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trouble {
     /// The server has answered that there is no repository.
@@ -143,12 +143,12 @@ impl Snapshot {
         Ok(all)
     }
 
-    /// The value of its tag `KEY=VALUE`.
+    /// Returns the value of the snapshot's `KEY=VALUE` tag with this key.
     pub(crate) fn tag(&self, key: &str) -> Option<String> {
         self.tags(key).next()
     }
 
-    /// The values of all its tags `KEY=VALUE`.
+    /// Returns the values of all of the snapshot's `KEY=VALUE` tags with this key.
     pub(crate) fn tags(&self, key: &str) -> impl Iterator<Item = String> {
         let values =
             self.tags.iter().filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='));

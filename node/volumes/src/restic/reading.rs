@@ -58,7 +58,7 @@ impl Restic {
                     Ok(_) => chunks
                         .send(chunk)
                         .await
-                        .map_err(|_| self.failure("read", "the reader has gone"))?,
+                        .map_err(|_| self.failure("read", "the reader has disconnected"))?,
                     Err(err) => return Err(self.failure("read", &err.to_string())),
                 }
             }

@@ -11,7 +11,7 @@ const REFUSALS: [&str; 7] =
 const FAILED: &str = "Remove(<";
 const FAILED_LOCK: &str = "Remove(<lock/";
 
-/// What a repository has refused to delete.
+/// The kind of file that a repository has refused to delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     Lock,

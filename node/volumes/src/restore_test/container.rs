@@ -9,20 +9,20 @@ use std::sync::Arc;
 
 /// The name prefix of the container and of the temporary volumes.
 pub(super) const NAME_PREFIX: &str = "shoal-rehearsal-";
-/// Marks the spare volumes.
+/// The label that marks the temporary volumes of a restore test.
 pub(super) const LABEL: &str = "shoal.rehearsal";
 
-/// The kernel ends this container first when memory runs out.
+/// The OOM score adjustment that makes the kernel kill this container first when memory runs out.
 const OOM_SCORE_ADJ: i64 = 1_000;
 /// The lowest CPU weight that the kernel accepts.
 const CPU_SHARES: u16 = 2;
 
-/// The name of the spare volume for the part with this index.
+/// Returns the name of the temporary volume for `order.parts[index]`.
 pub(super) fn spare_name(order: &RestoreTestOrder, index: usize) -> String {
     format!("{NAME_PREFIX}{}-{index}", order.id)
 }
 
-/// The task that runs `command`, with at most `memory_bytes`.
+/// Builds the task that runs `command`, with a memory limit of `memory_bytes`.
 pub(super) fn task(
     order: &RestoreTestOrder,
     command: Vec<String>,

@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// A restore test must leave a tenth of the disk free, but never more than this many bytes.
+/// The upper bound of the disk space that a restore test must leave free. Below this bound, the
+/// reserve is a tenth of the disk.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
 /// The base timeout of the command. One second is added for each MiB of data.
 const COMMAND_TIME_MIN: Duration = Duration::from_secs(6 * 3600);
@@ -47,7 +48,8 @@ pub(crate) struct RestoreTester {
     queue: Arc<Queue>,
 }
 
-/// One step of a restore test. An error is the result with which the test ends early.
+/// The result of one step of a restore test. An error contains the outcome with which the test ends
+/// early.
 type Step<T> = Result<T, RestoreTestOutcome>;
 
 impl RestoreTester {
@@ -108,7 +110,8 @@ impl RestoreTester {
                 self.engine.volume_create(spare).await.map_err(|err| unfit(&err))?.mountpoint,
             );
         }
-        // The container exists from here on, so that a prune leaves its volumes alone.
+        // Create the container before restoring the data, so that its volumes count as in use and a
+        // prune does not remove them.
         let (name, has_less_memory) = self.create(order).await?;
         let snapshot = watch.over(restore(self.engine.node_group(), &order.parts, &dirs)).await?;
         self.engine.start_container(&name).await.map_err(|err| match err {
@@ -188,7 +191,7 @@ impl RestoreTester {
         let output = printable(&String::from_iter(output.chars().skip(skipped)), OUTPUT_CHARS_MAX);
         let cause = if state.oom_killed { ", out of memory" } else { "" };
         let text =
-            format!("the command has ended with exit code {}{cause}: {output}", state.exit_code);
+            format!("the command failed with exit code {}{cause}: {output}", state.exit_code);
         Err(RestoreTestOutcome::Failed(text.trim_end_matches([':', ' ']).to_owned()))
     }
 
@@ -231,9 +234,12 @@ impl Watch<'_> {
     async fn over<T>(&self, step: impl Future<Output = Step<T>>) -> Step<T> {
         tokio::select! {
             biased;
-            () = self.cancel.cancelled() => Err(RestoreTestOutcome::Unfit("it was given up".to_owned())),
+            () = self.cancel.cancelled() => {
+                Err(RestoreTestOutcome::Unfit("the restore test was cancelled".to_owned()))
+            }
             () = crowded(self.data_root, self.reserve_bytes) => {
-                Err(RestoreTestOutcome::Unfit("its disk ran low on space, which is needed for its tasks".to_owned()))
+                Err(RestoreTestOutcome::Unfit("the node ran low on disk space, which its tasks \
+                     need".to_owned()))
             }
             outcome = step => outcome,
         }
@@ -250,13 +256,14 @@ fn reserve(data_root: &Path, order: &RestoreTestOrder, size_bytes: u64) -> Step<
     if disk.free_bytes < needed_bytes {
         let [free, needed] = [disk.free_bytes >> 20, needed_bytes.div_ceil(1 << 20)];
         return Err(RestoreTestOutcome::Unfit(format!(
-            "it has too little disk space: {needed} MiB needed, {free} MiB free"
+            "the node has too little disk space: {needed} MiB needed, {free} MiB free"
         )));
     }
     Ok(reserve_bytes)
 }
 
-/// Fills one directory for each part. Returns the id of the first part's snapshot.
+/// Restores each of the `parts` into its directory in `dirs`. Returns the id of the first part's
+/// snapshot.
 async fn restore(node: &NodeGroup, parts: &[RestoreTestPart], dirs: &[PathBuf]) -> Step<String> {
     let mut repositories = Vec::new();
     let mut lists = Vec::new();

@@ -38,7 +38,8 @@ const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
 static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
 static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// What is known about the backups of one volume, or of the cluster's state.
+/// The recorded state of the backups of one volume or of the cluster, against which the repository
+/// is compared.
 #[derive(Clone, Copy)]
 pub(crate) struct Expected<'a> {
     pub(crate) backups: &'a Backups,
@@ -61,7 +62,7 @@ pub(crate) struct Review {
     listed: Result<Vec<Snapshot>, Obstacle>,
 }
 
-/// Why no backup is removed.
+/// A reason why no backup may be removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error("the repository is damaged, so this backup may not be restorable; {}", REPAIR_ADVICE)]
@@ -73,19 +74,19 @@ pub(crate) enum Obstacle {
          run `shoal swarm backup --accept`"
     )]
     Restored,
-    #[error("a node with this data has a clone: see `shoal status`")]
+    #[error("a node that stores this data has been cloned: see `shoal status`")]
     Cloned,
     #[error(
-        "this machine has a new address and may be a clone; wait for this to clear automatically, \
-         or use `--accept`"
+        "this machine has a new address and may be a clone; wait until this warning clears \
+         automatically, or use `--accept`"
     )]
     Moved,
-    #[error("the repository has {0} that this cluster does not remember: see `shoal status`")]
+    #[error("the repository has {0} that this cluster has no record of: see `shoal status`")]
     Unknown(Sighting),
     #[error("the volume was reverted to a snapshot from before {0}: see `shoal status`")]
     Forgotten(Sighting),
     /// Snapshots are missing. They may still be recoverable, and pruning would destroy their data.
-    #[error("the repository lacks {0} that this cluster has made: see `shoal status`")]
+    #[error("the repository is missing {0} that this cluster created: see `shoal status`")]
     Missing(Sighting),
     #[error("this node's clock has jumped within the last day; check that it is right")]
     ClockJumped,
@@ -114,8 +115,8 @@ pub(crate) async fn check(
     let review = Review::new(expected, Ok(listed?));
     if restic.is_directory() && review.is_another_directory(expected.node_id) {
         return Err(VolumeError::Failed(format!(
-            "`{}` on this node lacks the last backups: they were deleted, or are in that \
-             directory on another node; create a new backup",
+            "`{}` on this node lacks the last backups (they were deleted, or are in the same \
+             directory on another node); create a new backup",
             restic.location()
         )));
     }
@@ -182,8 +183,9 @@ impl Review {
         Sighting::of(newer.map(|seen| (seen.at, seen.snapshot)))
     }
 
-    /// If the last backups may have been made by another node and none of them is found here, each
-    /// node is assumed to have its own repository directory.
+    /// Whether the repository on `node_id` is a different directory from the one that received the
+    /// last backups. That is assumed if another node may have made those backups and none of them
+    /// is found here.
     fn is_another_directory(&self, node_id: NodeId) -> bool {
         let Inventory { present, directory_of, .. } = &self.catalog.inventory;
         let is_noted = |seen: &Seen| present.iter().any(|noted| noted.snapshot == seen.snapshot);
@@ -214,7 +216,8 @@ impl Review {
         }
     }
 
-    /// Adds the snapshot that was just made, and gives its report the new inventory.
+    /// Adds the snapshot that was just made to the listing, and stores the updated inventory in the
+    /// backup's report, `made`.
     pub(crate) fn add(&mut self, made: &mut MadeBackup, tags: &[String], at: Timestamp) {
         if let Ok(listed) = &mut self.listed {
             listed.push(Snapshot::new(&made.snapshot, at, tags));
@@ -223,7 +226,8 @@ impl Review {
         made.inventory = self.inventory();
     }
 
-    /// Why nothing may be removed from the repository. This is the only place that decides it.
+    /// Returns the reason why no backup may be removed from the repository, if there is one. No
+    /// other code makes this decision.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         if self.is_damaged {
             return Some(Obstacle::Damaged);

@@ -1,4 +1,5 @@
-//! Clusters that back one volume up to one repository, with crashes, copies and deletions.
+//! Simulates clusters that back up one volume to one repository, with crashes, copies and
+//! deletions.
 
 use super::*;
 use shoal_model::OperationId;
@@ -155,7 +156,7 @@ impl World {
         Review::new(expected, Ok(self.snapshots.clone()))
     }
 
-    /// Makes a snapshot and removes old ones, but tells the leader nothing.
+    /// Creates a snapshot and removes old ones, without reporting the result to the leader.
     fn attempt(&mut self, cluster: &mut Cluster) -> (BackupRecord, Option<Obstacle>) {
         self.second += 1;
         let id = OperationId::from_bits(self.second.into());
@@ -183,7 +184,8 @@ impl World {
         obstacle
     }
 
-    /// The numbers of missing and of unknown snapshots.
+    /// Runs a repository check. Returns the number of missing snapshots and the number of unknown
+    /// ones.
     fn check(&self, cluster: &mut Cluster) -> (usize, u32) {
         let inventory = self.review(cluster).inventory();
         let outcome = CheckOutcome { share: Share::after(None, 1), damage: None, inventory };

@@ -85,8 +85,8 @@ impl Accepts<'_> {
             }
         }
         if hook == Hook::Input && !self.links.is_empty() {
-            // Probes, the tunnel and relayed control traffic are all UDP. The host's TCP services
-            // stay closed to nodes.
+            // Accept only UDP from the mesh device, since probes, the tunnel and relayed control
+            // traffic all use UDP. The host's TCP services stay closed to other nodes.
             let mesh = OwnLink::Named(self.names.mesh.clone());
             add("from other nodes".to_owned(), mesh.entering().protocol(Transport::Udp.number()));
         }

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 /// The firewall is read again after this time even if the rule set's generation is unchanged,
 /// because new interfaces and expired set elements don't change it.
 const READ_AGAIN: Duration = Duration::from_secs(10);
-/// How long the gate is kept after its firewall has disappeared. `ufw reload` turns the firewall
-/// off for a moment.
+/// How long our copy of the host's input rules (the gate) is kept after the host's firewall has
+/// disappeared. `ufw reload` turns the firewall off for a moment.
 const RELOAD_GRACE: Duration = Duration::from_secs(3);
 
 /// Keeps this daemon's rules in line with the host's firewall. Cheap to clone. All methods block.
@@ -40,7 +40,8 @@ struct State {
     gate: Gate,
     /// The generation of the rule set before the last complete sync, and the time of that sync.
     read: Option<(u32, Instant)>,
-    /// The time since which the gate has contained chains whose firewall is gone.
+    /// The time since which our copy of the host's input rules (the gate) has contained chains that
+    /// the host's firewall no longer has.
     outlived: Option<Instant>,
     /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python
     /// program.
@@ -52,7 +53,8 @@ struct State {
 }
 
 impl State {
-    /// The present generation of the rule set, if the firewall must be read again.
+    /// Returns the current generation of the nftables rule set if the firewall must be read again,
+    /// and `None` otherwise.
     fn unread_generation(&mut self) -> Result<Option<u32>, NftError> {
         if self.links.is_empty() {
             return Ok(None);
@@ -110,16 +112,18 @@ impl FirewallController {
             Err(err) => return vec![format!("the host's firewall can't be read: {}", chain(&err))],
         };
         let way_out = if self.0.manage {
-            "the daemon can't change it"
+            "the daemon can't change this chain"
         } else {
-            "the daemon does that, unless `--manage-firewall` or `--iptables` is false"
+            "the daemon does this automatically, unless `--manage-firewall` or `--iptables` is \
+             false"
         };
         let mut warnings = Firewall::legacy_warnings();
         for link in self.state().links.clone().iter().map(OwnLink::pattern) {
             warnings.extend(firewall.stopping(&link).iter().map(|name| {
                 format!(
-                    "the firewall chain `{name}` drops forwarded packets from `{link}`, so published ports and \
-                     containers' own connections may get no answer: accept their traffic there ({way_out})"
+                    "the firewall chain `{name}` drops forwarded packets from `{link}`, which may \
+                     block published ports and containers' outbound connections: accept their \
+                     traffic in that chain ({way_out})"
                 )
             }));
         }
@@ -167,7 +171,8 @@ impl FirewallController {
             && accepts::stopped_by_firewalld(&Firewall::read()?, &[]).is_some()
             && let Err(err) = accepts::trust("remove", &gone)
         {
-            tracing::warn!(%err, links = ?gone, "failed to take interfaces out of firewalld's zone `trusted`");
+            tracing::warn!(%err, links = ?gone, "failed to remove interfaces from firewalld's zone \
+                 `trusted`");
         }
         Ok(())
     }

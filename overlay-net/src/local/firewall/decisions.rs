@@ -20,7 +20,7 @@ const SKIPPED_MAX: usize = 256;
 /// connection applies. The last decision matches all connections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Decisions {
-    /// Connections, and whether they are accepted.
+    /// The decisions in order: each is a set of connections, and whether they are accepted.
     pub(super) verdicts: Vec<(Flows, bool)>,
     /// The chains that most connections pass through.
     pub(super) path: Vec<String>,
@@ -223,7 +223,8 @@ impl Walk<'_> {
             let is_assumed =
                 assumed.iter().any(|(hit, its)| its == action && !hit.parts().is_empty());
             let might_drop = match action {
-                // A packet for which the assumption is wrong goes on to the next rules.
+                // If the assumption about this rule is wrong for a packet, the packet continues to
+                // the later rules, which might drop it.
                 Action::Accept | Action::Return if is_assumed => self.base_might_drop(),
                 _ if is_assumed => false,
                 Action::Accept => false,

@@ -27,11 +27,11 @@ pub(super) enum Action {
     Return,
 }
 
-/// What a rule does.
+/// The result of evaluating a rule.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The connections and their action. A `verdict` map gives several results, of which the
-    /// first counts.
+    /// The connections that the rule matches, with the action for them. A `verdict` map yields
+    /// several results, of which the first match applies.
     pub(super) results: Vec<(Condition, Action)>,
     /// Set if the rule has an expression that is not understood, and `results` is then empty. It is
     /// also set if `results` rests on an [`assumption`].
@@ -80,7 +80,8 @@ fn is_queue(expression: &[u8]) -> bool {
     }
 }
 
-/// Runs the rule, and counts each expression that `may_read` refuses as not understood.
+/// Evaluates the rule. An expression for which `may_read` returns false is treated as not
+/// understood.
 fn run_with(
     table: &Table,
     rule: &ForeignRule,
@@ -161,7 +162,7 @@ impl Machine<'_> {
                 let bytes = (at(3)..at(3) + at(4)).map(|offset| self.packet.header(at(2), offset));
                 self.store(at(1), &bytes.collect::<Vec<_>>())
             }
-            // `fib daddr type` is `local`.
+            // The expression `fib daddr type` is evaluated as `local`.
             "fib" if (at(2), at(3) & 3) == (3, 2) => self.store(at(1), &known(&2u32.to_ne_bytes())),
             "bitwise" if at(6) == 0 => self.mask(data),
             "cmp" => self.compare(at(1), at(2), field(data, &[3, 1])),

@@ -71,8 +71,8 @@ impl Ranges {
     }
 }
 
-/// The numbers of all values from `first` to `last`, which are in network order and have at most 16
-/// bytes.
+/// Converts the values from `first` to `last` into a span of numbers. Both bounds are in network
+/// byte order and have at most 16 bytes.
 pub(super) fn span(first: &[u8], last: &[u8]) -> Span {
     let number = |bytes: &[u8], rest| {
         let mut all = [rest; 16];
@@ -86,7 +86,8 @@ pub(super) fn port_span(first: u16, last: u16) -> Span {
     span(&first.to_be_bytes(), &last.to_be_bytes())
 }
 
-/// The connections whose every field is within its ranges.
+/// A set of connections, given as the allowed ranges of each field. A connection is in the set if
+/// all of its fields are within their ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Flows([Ranges; 3]);
 
@@ -117,7 +118,7 @@ impl Flows {
     }
 }
 
-/// The connections that are in at least one of these sets.
+/// A union of `Flows`: the connections that are in at least one of the sets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Condition(Vec<Flows>);
 
@@ -157,7 +158,8 @@ impl Condition {
         other.0.iter().fold(self.clone(), |rest, taken| {
             let (apart, hit): (Vec<_>, Vec<_>) =
                 rest.0.into_iter().partition(|flows| flows.and(taken).is_none());
-            // The pieces don't overlap, or their number would double with each step.
+            // Split the remainder into disjoint pieces. With overlapping pieces, their number would
+            // double with each step.
             let mut pieces = Vec::new();
             for flows in hit {
                 let mut inside = Some(flows);
@@ -177,7 +179,8 @@ mod tests {
     use super::{Condition, Field, Flows, Ranges, span};
     use proptest::prelude::*;
 
-    /// Each field has the values of one byte, of which the first eight are used.
+    /// Generates arbitrary conditions. Each field is one byte wide, and only the values 0 to 7 are
+    /// used.
     fn condition() -> impl Strategy<Value = Condition> {
         let part = (0..3usize, 0..8u8, 0..8u8).prop_map(|(field, a, b)| {
             Flows::with(Field::ALL[field], Ranges::of([span(&[a.min(b)], &[a.max(b)])]))

@@ -18,8 +18,9 @@ use crate::nft::{
 use crate::plan::{GROUP_BITS, GROUP_MASK};
 use std::collections::BTreeMap;
 
-/// Our chains that mirror each input chain that drops something in one family, keyed by a name for
-/// that input chain.
+/// The chains of the gate, grouped by the input chain that they mirror and keyed by a name for that
+/// input chain. There is an entry for each address family in which an input chain drops some
+/// traffic.
 pub(super) type Gate = BTreeMap<String, BTreeMap<String, ChainModel>>;
 
 /// One of this daemon's interfaces, or all of its interfaces with a common name prefix.
@@ -30,7 +31,7 @@ pub(super) enum OwnLink {
 }
 
 impl OwnLink {
-    /// The name as `iptables` and firewalld take it.
+    /// Returns the interface name or pattern in the syntax of `iptables` and firewalld.
     pub(super) fn pattern(&self) -> String {
         match self {
             Self::Named(name) => name.clone(),
@@ -110,7 +111,8 @@ fn entrance(family: Family, own: &[OwnLink], ports: &str) -> Vec<Rule> {
     inside.map(|rule| rule.ends(PacketVerdict::Accept)).chain(published).collect()
 }
 
-/// The rules for connections that come in by `link`. There are none if the chain accepts them all.
+/// Returns rules that accept or drop connections arriving on `link` as the input chain `base`
+/// would. Returns no rules if that chain accepts all such connections.
 fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec<Rule> {
     let mut rules = Vec::new();
     let all = [Transport::Tcp, Transport::Udp, Transport::Sctp].map(|transport| {

@@ -11,7 +11,8 @@ const CONNTRACK_BYTES: usize = 168;
 const CONNTRACK_FLAGS: usize = 146;
 const CONNTRACK_INVERT: usize = 148;
 const CONNTRACK_STATES: usize = 150;
-/// `XT_CONNTRACK_STATE`, and the flag that says that it was written as `-m state`.
+/// The flag `XT_CONNTRACK_STATE`. `STATE_ALIAS` is the flag for a match that was written as `-m
+/// state`.
 const BY_STATE: u16 = 1;
 const STATE_ALIAS: u16 = 1 << 13;
 
@@ -27,8 +28,8 @@ pub(super) fn condition(
     let short = |offset: usize| Some(u16::from_ne_bytes(*data.get(offset..)?.first_chunk()?));
     let holds = match (name, revision) {
         ("comment" | "limit", _) => true,
-        // The `rt` match counts as false. ufw uses it to drop packets with a routing header, which
-        // those of ordinary clients don't have.
+        // Treat the `rt` match as false. ufw uses it to drop packets with a routing header, and
+        // ordinary clients don't send such packets.
         ("rt", _) => false,
         ("conntrack", 2 | 3) if short(CONNTRACK_FLAGS)? & !STATE_ALIAS == BY_STATE => {
             let inverted = short(CONNTRACK_INVERT)? & BY_STATE != 0;
@@ -76,7 +77,7 @@ fn ports(ranges: &[(u16, u16)], inverted: bool) -> Condition {
     Condition::any_of([Flows::with(Field::Port, ranges)])
 }
 
-/// `-m conntrack --ctstate RELATED,ESTABLISHED,DNAT`.
+/// Returns the expression for `-m conntrack --ctstate RELATED,ESTABLISHED,DNAT`.
 pub(super) fn established_or_translated() -> Expr {
     const STATES: u16 = 1 << 1 | 1 << 2 | 1 << 7;
     let mut data = [0; CONNTRACK_BYTES];

@@ -1,4 +1,5 @@
-//! Whether iptables-legacy drops packets, which nftables does not show. Read only.
+//! Detects whether iptables-legacy drops packets. Its rules are not visible through nftables. This
+//! module only reads them.
 //!
 //! The layouts are those of the kernel's `ip_tables.h` and `ip6_tables.h`, on 64-bit machines.
 
@@ -21,7 +22,7 @@ const ENTRIES_TABLE: usize = 40;
 /// Offsets in `struct xt_standard_target`.
 const TARGET_NAME: usize = 2;
 const TARGET_VERDICT: usize = 32;
-/// `-NF_DROP - 1`.
+/// The encoding of the `DROP` target: `-NF_DROP - 1`.
 const DROP: u32 = u32::MAX;
 
 struct Family {
@@ -56,7 +57,8 @@ pub(super) fn dropping(hook: Hook) -> impl Iterator<Item = String> {
     programs(move |table| table.drops_by_policy(hook))
 }
 
-/// The programs whose `INPUT` accepts by default, but leads to a rule that drops or rejects.
+/// Returns the iptables-legacy programs whose `INPUT` chain accepts by default, but leads to a rule
+/// that drops or rejects.
 pub(super) fn with_drop_rules() -> impl Iterator<Item = String> {
     programs(|table| !table.drops_by_policy(Hook::Input) && table.has_drop_rule() == Some(true))
 }
@@ -110,8 +112,8 @@ impl FilterTable {
 }
 
 fn read(family: &'static Family) -> Option<FilterTable> {
-    // The list of loaded tables is checked first, because asking for a table that is not there
-    // would create it.
+    // Check the list of loaded tables first, because querying a table that does not exist would
+    // create it.
     let names = format!("/proc/thread-self/net/{}_tables_names", family.name);
     std::fs::read_to_string(names).ok()?.lines().find(|name| *name == TABLE)?;
     let socket = socket(family.domain, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).ok()?;

@@ -6,11 +6,11 @@ use super::flows::{Condition, Field, Flows, Ranges, span};
 use crate::Transport;
 use crate::nft::{Family, interface};
 
-/// The source port that is assumed for a client. Any ephemeral port will do, because rules for
-/// source ports are about servers, such as DHCP's.
+/// The source port that is assumed for a client. Any ephemeral port will do, because rules that
+/// match a source port are meant for servers, such as a DHCP server.
 pub(super) const SOURCE_PORT: u16 = 50_000;
 
-/// A packet's place in its connection.
+/// Whether a packet is the first of its connection or a later one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Position {
     First,
@@ -18,7 +18,8 @@ pub(super) enum Position {
 }
 
 impl Position {
-    /// SYN or ACK.
+    /// Returns the TCP flags of a packet at this position: SYN for the first packet, and ACK for
+    /// later ones.
     pub(super) const fn tcp_flags(self) -> u8 {
         match self {
             Self::First => 0x02,
@@ -26,7 +27,8 @@ impl Position {
         }
     }
 
-    /// The bit of the state `new` or `established`, in nftables and in iptables.
+    /// Returns the bit of the conntrack state at this position, `new` or `established`. The bit is
+    /// the same in nftables and in iptables.
     pub(super) const fn state(self) -> u16 {
         match self {
             Self::First => 1 << 3,
@@ -55,7 +57,7 @@ pub(super) struct Packet {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Byte {
     Known(u8),
-    /// The bits `mask` of the byte at `index` of a field.
+    /// A symbolic byte: the byte at `index` of `field`, masked with `mask`.
     Open {
         field: Field,
         index: u32,
@@ -111,7 +113,8 @@ impl Packet {
         }
     }
 
-    /// A byte of a header of `enum nft_payload_bases`.
+    /// Returns the byte at `offset` in the header `base`, which is a value of `enum
+    /// nft_payload_bases`.
     pub(super) fn header(&self, base: u32, offset: u32) -> Byte {
         const NETWORK: u32 = 1;
         const TRANSPORT: u32 = 2;

@@ -42,11 +42,11 @@ impl fmt::Display for ChainName {
     }
 }
 
-/// What manages an input chain.
+/// The program that manages an input chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Program {
     Ufw,
-    /// firewalld, with the zone that other machines are in.
+    /// firewalld, with the zone that applies to traffic from other machines.
     Firewalld {
         zone: String,
     },

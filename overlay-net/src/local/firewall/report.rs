@@ -24,18 +24,18 @@ pub struct ListenPort {
     /// The listen address. The unspecified address means all addresses.
     pub address: IpAddr,
     pub transport: Transport,
-    /// Zero: a free port will be chosen later.
+    /// The port number. Zero means that a free port will be chosen later.
     pub port: u16,
 }
 
 impl ListenPort {
-    /// A port at all addresses.
+    /// Creates a port that listens on all addresses.
     pub const fn new(transport: Transport, port: u16) -> Self {
         Self { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), transport, port }
     }
 
-    /// The port that a service publishes, at each of its addresses. A block of addresses counts as
-    /// its first one.
+    /// Returns a service's published port once for each address that it is published on. An address
+    /// block is represented by its first address.
     pub fn of_service(port: &PortConfig) -> Vec<Self> {
         let everywhere = Self::new(port.protocol.into(), port.published);
         let blocks = port.addrs.iter().map(|block| Self { address: block.addr(), ..everywhere });
@@ -132,8 +132,8 @@ impl Firewall {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// Returns the first packet of a connection to an address, for each family and interface
-    /// through which the address is reached.
+    /// Returns a model of the first packet of a connection to `address`, once for each address
+    /// family and interface through which the address is reachable.
     fn packets_to(&self, address: IpAddr, transport: Transport) -> Vec<Packet> {
         let packet =
             |family, link: &Link| Packet { input: link.clone(), ..Packet::new(family, transport) };
@@ -148,8 +148,8 @@ impl Firewall {
         links.values().flat_map(|link| Family::BOTH.map(|family| packet(family, link))).collect()
     }
 
-    /// The names of the unreadable rules, each with a port that it concerns and that no other rule
-    /// closes.
+    /// Returns the name of each unreadable rule that might affect one of `ports`, paired with that
+    /// port. Ports that another rule already closes are skipped.
     fn skipped_for(&self, packet: &Packet, ports: &[ListenPort]) -> Vec<(String, u16)> {
         let chains = self.chains(Hook::Input).filter(|(table, _)| table.sees(packet.family));
         let later = Packet { position: Position::Later, ..packet.clone() };
@@ -171,17 +171,17 @@ impl Firewall {
         found
     }
 
-    /// Returns a warning for each iptables-legacy table that contains a drop rule, if a port that
-    /// the rule might be meant for is published.
+    /// Returns a warning for each iptables-legacy table that contains a drop rule, if that rule
+    /// might be meant for one of the `published` ports.
     pub fn legacy_rule_warnings(published: &[ListenPort]) -> Vec<String> {
         if published.iter().all(|port| port.address.is_loopback()) {
             return Vec::new();
         }
         let warnings = legacy::with_drop_rules().map(|program| {
             format!(
-                "`{program} filter INPUT` has rules that drop packets (see `{program} -S`), but published \
-                 ports go around them, because they can't be read: switch to iptables-nft, or move them to \
-                 `-t raw PREROUTING`"
+                "`{program} filter INPUT` has rules that drop packets (see `{program} -S`), but \
+                 published ports bypass them, because Shoal can't read them: switch to \
+                 iptables-nft, or move the rules to `-t raw PREROUTING`"
             )
         });
         warnings.collect()
@@ -192,20 +192,22 @@ impl Firewall {
     pub fn legacy_warnings() -> Vec<String> {
         let input = legacy::dropping(Hook::Input).map(|program| {
             format!(
-                "`{program} filter INPUT` drops packets, but published ports go around it, because its rules \
-                 can't be read: switch to iptables-nft, or publish on 127.0.0.1"
+                "`{program} filter INPUT` drops packets, but published ports bypass it, because \
+                 Shoal can't read its rules: switch to iptables-nft, or publish on 127.0.0.1"
             )
         });
         let forward = legacy::dropping(Hook::Forward).map(|program| {
             format!(
-                "`{program} filter FORWARD` drops packets, so published ports and containers' own connections \
-                 may get no answer: accept their traffic there, or switch to iptables-nft"
+                "`{program} filter FORWARD` drops packets, which may block published ports and \
+                 containers' outbound connections: accept their traffic in that chain, or switch \
+                 to iptables-nft"
             )
         });
         input.chain(forward).collect()
     }
 
-    /// The forward chains that drop IPv4 connections from an interface to the default route's.
+    /// Returns the forward chains that drop IPv4 connections from `link` to the interface of the
+    /// default route.
     pub(super) fn stopping(&self, link: &str) -> Vec<ChainName> {
         let input = Link { name: link.to_owned(), index: 0 };
         let packet = Packet::new(Family::V4, Transport::Tcp);
@@ -228,7 +230,8 @@ impl Firewall {
         others.map(|(_, link)| (link.name.as_str(), link)).filter(|it| it.0 != "lo").collect()
     }
 
-    /// What each input chain does with connections to an address. IPv4 stands for "all addresses".
+    /// Returns how each input chain treats connections to `address`, with the program that manages
+    /// the chain. The unspecified address is evaluated as IPv4.
     fn inbound(&self, address: IpAddr, transport: Transport) -> Vec<(Program, Decisions)> {
         let family = if address.is_unspecified() { Family::V4 } else { Family::of(address) };
         let input = self.links.get(&address).unwrap_or(&self.uplink).clone();
@@ -251,8 +254,8 @@ fn closed_warning(programs: &[Program], transport: Transport, first: u16, last: 
     let names = programs.iter().map(Program::to_string).collect::<Vec<_>>().join(" and ");
     if first == 0 {
         return format!(
-            "{transport} ports that are chosen later are closed by {names}: `shoal info` then prints the \
-             command that opens them"
+            "automatically assigned {transport} ports are closed by {names}: once a port is \
+             assigned, run `shoal info` to see the command that opens it"
         );
     }
     let ports = first..=last;
@@ -264,7 +267,8 @@ fn closed_warning(programs: &[Program], transport: Transport, first: u16, last: 
     )
 }
 
-/// Says where a rule is, with the command that shows it, and what can't be read in it.
+/// Describes a skipped rule for the user: its location, the command that shows it, and the part of
+/// it that can't be read.
 fn rule_name(table: &Table, skipped: &Skipped) -> String {
     let Skipped { chain, index, expression, .. } = skipped;
     let family = table.family_word();
@@ -286,7 +290,7 @@ fn rule_name(table: &Table, skipped: &Skipped) -> String {
 fn skipped_warning(rule: &str, ports: &BTreeSet<(u16, Transport)>) -> String {
     const PORTS_NAMED_MAX: usize = 5;
     let named = ports.iter().take(PORTS_NAMED_MAX).map(|(port, transport)| match port {
-        0 => format!("a {transport} port that is chosen later"),
+        0 => format!("an automatically assigned {transport} port"),
         port => format!("{port}/{transport}"),
     });
     let mut named: Vec<String> = named.collect();
@@ -294,8 +298,9 @@ fn skipped_warning(rule: &str, ports: &BTreeSet<(u16, Transport)>) -> String {
         named.push(format!("{} more", ports.len() - PORTS_NAMED_MAX));
     }
     format!(
-        "{rule}, which Shoal can't read, so it does not protect published ports ({}): move it to a \
-         prerouting chain, such as that of `iptables -t mangle`, or write it with plain addresses and ports",
+        "{rule}, which Shoal can't read. The rule therefore does not protect published ports \
+         ({}): move it to a prerouting chain, such as that of `iptables -t mangle`, or write it \
+         with plain addresses and ports",
         named.join(", ")
     )
 }

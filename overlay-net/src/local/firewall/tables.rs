@@ -1,5 +1,5 @@
-//! Reads other programs' input and forward chains from nftables, with all that their rules refer
-//! to.
+//! Reads other programs' input and forward chains from nftables, together with everything that
+//! their rules refer to.
 //!
 //! The numbers of attributes are those of the kernel's `nf_tables.h`.
 
@@ -172,7 +172,7 @@ fn elements(messages: &[Vec<u8>]) -> Option<Vec<SetElement>> {
     Some(found)
 }
 
-/// A number in network order, minus one.
+/// Returns `key` minus one, treating it as a number in network byte order.
 fn before(key: &[u8]) -> Vec<u8> {
     let mut key = key.to_vec();
     for byte in key.iter_mut().rev() {

@@ -1,4 +1,4 @@
-//! The packet thread.
+//! The thread that carries packets between the TUN device and the UDP sockets.
 
 use super::error::UserDeviceError;
 use super::merge::Merger;
@@ -222,7 +222,8 @@ impl Engine {
 
     /// Executes pending commands; returns whether one of them was to exit.
     fn obey(&mut self) -> bool {
-        // The counter only signals that the queue is not empty, and it may have been read already.
+        // Reset the wake-up counter. A failure is harmless: the counter only signals that the queue
+        // is not empty, and it may have been read already.
         if let Err(errno) = self.wake.read() {
             tracing::trace!(%errno, "woken twice");
         }
@@ -290,7 +291,8 @@ impl Engine {
         train.send(&mut |load| out.send(load));
     }
 
-    /// Sends the packet that the kernel has put into `from_tun`, which may stand for many segments.
+    /// Sends the packet that was read from the kernel into `from_tun`. It may be one large packet
+    /// that must be split into many segments.
     fn outbound(&mut self, bytes: usize) {
         let Some((vnet, packet)) = self.from_tun[..bytes].split_first_chunk_mut::<VNET_BYTES>()
         else {
@@ -440,8 +442,8 @@ impl Engine {
             self.peers.heard(number, from, length);
             self.send_waiting(number, from);
         } else if let Some((_, group)) = self.peers.both(number) {
-            // The initiator has proved its key, but only its first data packet proves its address.
-            // Until then this address is used only if no other is known.
+            // The initiator has authenticated its key, but its address is confirmed only by its
+            // first data packet. Until then, use this address only if no other is known.
             group.endpoint.get_or_insert(from);
         }
     }

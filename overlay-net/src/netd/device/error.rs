@@ -5,7 +5,7 @@ use std::io;
 /// Why a command to the userspace device failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UserDeviceError {
-    /// The link can't be made.
+    /// The link could not be created.
     #[error("failed to open the TUN device `{name}`")]
     Tun {
         name: String,
@@ -29,11 +29,11 @@ pub(crate) enum UserDeviceError {
     /// The packet thread or its event descriptor could not be created.
     #[error("failed to start the packet thread")]
     Thread(#[source] io::Error),
-    /// A device can't be renamed.
+    /// The request has a different name than the existing device, which can't be renamed.
     #[error("device `{present}` already exists and can't be changed to `{wanted}`")]
     OtherName { present: String, wanted: String },
     /// The packet thread has exited, or is far behind with its commands.
-    #[error("the packet thread does not answer")]
+    #[error("the packet thread does not respond")]
     Silent,
     /// There is no device to add peers to.
     #[error("the device does not exist")]

@@ -30,9 +30,10 @@ pub(super) struct Merger {
     end: usize,
     count: usize,
     flow: Option<Flow>,
-    /// No more segments may follow.
+    /// Whether the merged packet is complete, so that no more segments may be appended.
     closed: bool,
-    /// The bytes that the header of the next packet overwrites.
+    /// A copy of the buffer bytes that the next packet's header overwrites, so that they can be
+    /// restored.
     covered: [u8; HEADER_BYTES_MAX],
     /// Whether the kernel accepts merged UDP packets.
     udp: bool,
@@ -70,7 +71,7 @@ impl Merger {
         &mut self.buffer[self.slot..self.slot + bytes]
     }
 
-    /// Gives up the slot, because no valid packet was written to it.
+    /// Releases the slot, because no valid packet was written to it.
     pub(super) fn cancel(&mut self) {
         if let Some(flow) = self.flow
             && self.slot != BASE
@@ -145,7 +146,8 @@ impl Merger {
     }
 }
 
-/// A header without the fields that differ between the segments of one packet.
+/// Returns the packet's header without the fields that differ between the segments of one large
+/// packet.
 fn pattern(layout: &Layout, packet: &[u8]) -> [u8; HEADER_BYTES_MAX] {
     let mut header = [0; HEADER_BYTES_MAX];
     header[..layout.payload].copy_from_slice(&packet[..layout.payload]);
@@ -168,7 +170,7 @@ fn pattern(layout: &Layout, packet: &[u8]) -> [u8; HEADER_BYTES_MAX] {
 }
 
 impl Flow {
-    /// The flow that `packet` may begin.
+    /// Returns a flow with `packet` as its first segment, or `None` if the packet can't be merged.
     fn of(packet: &[u8], udp: bool) -> Option<Self> {
         let layout = Layout::of(packet)?;
         let segment_bytes = packet.len() - layout.payload;

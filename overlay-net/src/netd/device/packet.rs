@@ -5,7 +5,7 @@ use std::ops::Range;
 /// Bytes of the header that the kernel puts before each packet of a TUN device
 /// (`struct virtio_net_hdr`).
 pub(super) const VNET_BYTES: usize = 10;
-/// Longest IP and TCP header without IP options: 40 + 60.
+/// The longest IP header and the longest TCP header, with their options: 60 + 60.
 pub(super) const HEADER_BYTES_MAX: usize = 120;
 
 const NEEDS_CSUM: u8 = 1;
@@ -183,7 +183,8 @@ impl Layout {
         sum(&fixed, sum(&packet[self.addresses()], 0))
     }
 
-    /// Writes the lengths that follow from the length of `packet`, and the IP header's checksum.
+    /// Sets the length fields of the headers from the length of `packet`, and updates the IP
+    /// header's checksum.
     pub(super) fn set_lengths(&self, packet: &mut [u8]) {
         let total = packet.len();
         if self.ipv6 {
@@ -201,7 +202,7 @@ impl Layout {
         }
     }
 
-    /// Writes the transport's whole checksum.
+    /// Computes and writes the complete TCP or UDP checksum.
     pub(super) fn set_checksum(&self, packet: &mut [u8]) {
         let at = self.checksum_at();
         packet[at..at + 2].fill(0);

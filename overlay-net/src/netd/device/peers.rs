@@ -1,4 +1,4 @@
-//! The peers of a device: nodes, their keys, and the addresses behind them.
+//! The peers of a device: nodes, their keys, and the addresses that are routed to them.
 
 use crate::netd::{DevicePeer, DevicePeerStatus, PeerUpdate};
 use boringtun::noise::Tunn;
@@ -40,7 +40,7 @@ impl OwnKey {
     }
 }
 
-/// The sessions with one key of a node.
+/// The WireGuard sessions that use one of a peer node's keys.
 pub(super) struct Tunnel {
     pub(super) tunn: Box<Tunn>,
     pub(super) key: [u8; 32],
@@ -94,8 +94,8 @@ pub(super) struct Peers {
     by_node: BTreeMap<NodeId, usize>,
     by_key: HashMap<[u8; 32], usize>,
     allowed: IpNetworkTable<usize>,
-    /// A cache of the last address looked up in each direction, and its node. All packets of a flow
-    /// hit it.
+    /// A cache of the last address that was looked up in each direction, with its node. Consecutive
+    /// packets of a flow all hit this cache.
     recent: [Option<(IpAddr, usize)>; 2],
 }
 
@@ -119,7 +119,8 @@ impl Peers {
         }
     }
 
-    /// The node that `address` is routed to, as the source or destination of a packet.
+    /// Returns the node that `address` is routed to. `end` is whether the address is the packet's
+    /// source or destination.
     pub(super) fn behind(&mut self, address: IpAddr, end: End) -> Option<usize> {
         let recent = &mut self.recent[end as usize];
         if let Some((known, group)) = *recent
@@ -197,7 +198,7 @@ impl Peers {
         for node in unwanted {
             self.remove(node);
         }
-        // A key that moves to another node must first be removed from the old one.
+        // If a key has moved to another node, remove it from its old node first.
         for (node, peer) in &update.set {
             self.drop_keys_of_others(*node, peer);
         }
@@ -417,7 +418,7 @@ impl Peers {
         }
     }
 
-    /// Removes the retired tunnels whose keys were replaced long enough ago.
+    /// Removes the tunnels that were retired more than `RETIRED_MAX` ago.
     pub(super) fn end_retired(&mut self, now: Instant) {
         for number in 0..self.groups.len() {
             let Some(group) = self.groups[number].as_mut() else {

@@ -15,7 +15,8 @@ pub(super) struct Split {
 }
 
 impl Split {
-    /// `None` unless this is a large packet of a kind that can be split.
+    /// Starts splitting `packet`. Returns `None` unless it is a large packet of a kind that can be
+    /// split.
     pub(super) fn of(vnet: &VnetHeader, packet: &[u8]) -> Option<Self> {
         let layout = Layout::of(packet)?;
         let segment_bytes = usize::from(vnet.segment_bytes);

@@ -6,7 +6,7 @@ use super::split::Split;
 use super::train::{Destination, Train};
 use proptest::prelude::*;
 
-/// A whole TCP or UDP packet with right lengths and checksums.
+/// Builds a complete TCP or UDP packet with correct lengths and checksums.
 fn packet(ipv6: bool, transport: Transport, flags: u8, sequence: u32, payload: &[u8]) -> Vec<u8> {
     let mut packet = if ipv6 {
         let mut head = vec![0x60, 0, 0, 0, 0, 0, 6, 64];
@@ -45,13 +45,12 @@ fn segments(large: &[u8], segment_bytes: usize) -> Vec<Vec<u8>> {
     let mut segments = Vec::new();
     while let Some(segment) = split.next(&mut large) {
         segments.push(segment.to_vec());
-        // The next header overwrites part of this segment, so a segment that was handed out is
-        // never read again.
+        // The segment is copied here, because the next segment's header overwrites part of it.
     }
     segments
 }
 
-/// Puts packets through a merger; returns what the kernel would get.
+/// Passes the packets through a merger, and returns what it would write to the kernel.
 fn merge(packets: &[Vec<u8>]) -> Vec<(VnetHeader, Vec<u8>)> {
     let mut merger = Merger::new(true);
     let mut out = Vec::new();
@@ -71,7 +70,7 @@ fn merge(packets: &[Vec<u8>]) -> Vec<(VnetHeader, Vec<u8>)> {
     out
 }
 
-/// The packets that the kernel makes of what it gets.
+/// Splits merged packets into segments again, as the kernel would.
 fn expand(merged: &[(VnetHeader, Vec<u8>)]) -> Vec<Vec<u8>> {
     merged
         .iter()
@@ -132,7 +131,7 @@ proptest! {
         prop_assert_eq!(expand(&merged), segments);
     }
 
-    /// Whatever comes in whatever order: the kernel gets exactly the packets that arrived.
+    /// For any packets in any order, the kernel receives exactly the packets that arrived.
     #[test]
     fn nothing_is_lost_changed_or_reordered(
         picks in proptest::collection::vec((0usize..4, 0u32..6, 1usize..500, any::<u8>()), 1..40),

@@ -8,18 +8,18 @@ const TRAIN_BYTES_MAX: usize = 65_507;
 /// The maximum number of datagrams in one system call that every kernel with UDP segmentation
 /// accepts.
 const DATAGRAMS_MAX: usize = 64;
-/// Buffer space for one more datagram, holding any non-data message.
+/// Spare buffer space for one more datagram, large enough for any non-data message.
 const SLACK_BYTES: usize = PACKET_SPACE;
 const PACKET_SPACE: usize = 65_535 + 64;
 
-/// Where datagrams go.
+/// The destination of a batch of datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Destination {
     pub(super) group: usize,
     pub(super) endpoint: SocketAddr,
 }
 
-/// The data that [`Train::send`] hands over: bytes, the size of each datagram, and where they go.
+/// A batch that [`Train::send`] emits: its bytes, the size of each datagram, and the destination.
 #[derive(Debug)]
 pub(super) struct Load<'a> {
     pub(super) to: Destination,
@@ -48,7 +48,8 @@ impl Train {
         }
     }
 
-    /// Where to write the next datagram for `to`, of at most `bytes`.
+    /// Returns the buffer in which to write the next datagram for `to`, which has at most `bytes`
+    /// bytes.
     pub(super) fn slot(
         &mut self,
         to: Destination,
@@ -63,10 +64,11 @@ impl Train {
         &mut self.buffer[self.end..self.end + bytes]
     }
 
-    /// Adds the datagram of `bytes` that was written to the slot.
+    /// Adds the datagram that was written to the slot, whose length is `bytes`.
     pub(super) fn push(&mut self, bytes: usize, emit: &mut impl FnMut(Load<'_>)) {
         if self.count > 0 && bytes > self.datagram_bytes {
-            // Only the last datagram may differ in size, and it must be smaller.
+            // Start a new batch with this larger datagram. In a batch, only the last datagram may
+            // differ in size, and it must be smaller.
             let begin = self.end;
             let to = self.to;
             self.send(emit);

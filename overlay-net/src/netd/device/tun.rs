@@ -20,7 +20,7 @@ nix::ioctl_write_ptr_bad!(tun_set_iff, request(0xca), libc::ifreq);
 nix::ioctl_write_int_bad!(tun_set_persist, request(0xcb));
 nix::ioctl_write_int_bad!(tun_set_offload, request(0xd0));
 
-/// `_IOW('T', number, int)`.
+/// Returns the ioctl request code `_IOW('T', number, int)`.
 const fn request(number: u32) -> libc::c_ulong {
     ((1 << 30) | (4 << 16) | ((b'T' as u32) << 8) | number) as libc::c_ulong
 }
@@ -33,7 +33,7 @@ pub(super) struct Tun {
 }
 
 impl Tun {
-    /// Opens the device `name`, and makes it if it is not there.
+    /// Opens the device `name`, creating it if it does not exist.
     pub(super) fn open(name: &str) -> io::Result<Self> {
         if name.len() >= libc::IFNAMSIZ {
             return Err(io::Error::from(io::ErrorKind::InvalidInput));

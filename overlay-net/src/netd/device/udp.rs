@@ -13,19 +13,20 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// Buffers of each socket in bytes: some milliseconds of a fast link.
+/// The size of each socket's buffers in bytes, enough for a few milliseconds of traffic on a fast
+/// link.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How many ephemeral ports are tried, since a port that is free in one address family may be in
 /// use in the other.
 const PORT_ATTEMPTS: usize = 8;
-/// How long a full socket is waited for before a datagram is dropped.
+/// How long to wait for space in a full socket buffer before a datagram is dropped.
 const SEND_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// One socket per family at the same port.
 #[derive(Debug)]
 pub(super) struct Udp {
     ipv4: UdpEnd,
-    /// Absent where the kernel has no IPv6.
+    /// The IPv6 socket, or `None` if the kernel has no IPv6.
     ipv6: Option<UdpEnd>,
     port: u16,
 }
@@ -46,7 +47,7 @@ pub(super) struct Received {
 }
 
 impl Udp {
-    /// Opens `port`, or any that is free in both families.
+    /// Binds `port` in both address families. If it is 0, picks a port that is free in both.
     pub(super) fn open(port: u16) -> io::Result<Self> {
         let mut attempts = PORT_ATTEMPTS;
         loop {

@@ -1,5 +1,5 @@
-//! The store's `apply`. Each part of an input is an encoded command, for a store that has objects
-//! of most kinds.
+//! Fuzzes the store's `apply`. Each part of an input is an encoded command, applied to a store that
+//! has objects of most kinds.
 
 use super::target::{Target, hex_lines, joined, parts};
 use shoal_model::cluster::level::FEATURE_LEVEL;
@@ -50,8 +50,8 @@ fn imported(pages: Vec<Vec<u8>>) -> State {
     importer.finish().expect("the snapshot is complete")
 }
 
-/// The frozen samples have every action and field. The other seeds name the objects that the store
-/// has.
+/// Returns the seeds: the golden samples of `tests/formats`, which cover every action and field,
+/// and commands that refer to the store's existing objects.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = hex_lines("tests/formats", "model.txt");
     seeds.retain(|sample| decode::<Command>(sample).is_ok());
@@ -71,7 +71,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Ends a task, and puts a copy of it on a node.
+/// Returns the actions that end the task `old` and assign a copy of it to a node.
 fn replacement(old: &Task) -> Vec<StoreAction> {
     let task_id = TaskId::from_bits(9);
     let spec = old.spec.clone();

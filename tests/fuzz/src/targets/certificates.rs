@@ -39,7 +39,8 @@ fn run(input: &[u8]) {
     }
 }
 
-/// A certificate has the request's key and the issuer's subject, whatever else the request says.
+/// Issues a certificate, and checks that it has the request's key and the subject chosen by the
+/// issuer, whatever else the request contains.
 fn issue(root: &RootCa, request: &SigningRequest) -> Vec<u8> {
     let authority = Authority::load(root).expect("an accepted root can be loaded");
     let issued = authority.issue(&SUBJECT, request, NOW, Duration::from_secs(3_600));
@@ -61,7 +62,7 @@ fn identity(certificate: &[u8], root: &[u8], key: &[u8]) {
     assert!(identity.issued_at() <= identity.not_after());
 }
 
-/// A CA that a user supplies is either rejected or works.
+/// Checks that a user-supplied CA is either rejected or usable.
 fn authority(certificate: &str, key: &str) {
     drop(import::authority(certificate, "", NOW));
     if let Ok(root) = import::authority(certificate, key, NOW)

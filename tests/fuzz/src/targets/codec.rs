@@ -78,8 +78,8 @@ fn run(input: &[u8]) {
     }
 }
 
-/// Whatever is read can be shown, and can be sent on unchanged. Returns whether the bytes are a
-/// `T`.
+/// Checks that any `T` that decodes can be formatted, and survives an encoding round trip
+/// unchanged. Returns whether the bytes are a `T`.
 fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = decode::<T>(bytes) else { return false };
     let written = encode(&value).expect("what was read can be written");
@@ -89,7 +89,7 @@ fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
     true
 }
 
-/// The frozen samples, each with every type that reads it.
+/// Returns the golden samples of `tests/formats`, each paired with every type that can decode it.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for sample in hex_lines("tests/formats", "model.txt") {

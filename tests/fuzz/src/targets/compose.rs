@@ -25,7 +25,8 @@ fn run(input: &[u8]) {
         file.map(|(_, text)| text.as_bytes().to_vec()).ok_or(io::ErrorKind::NotFound.into())
     };
     let Ok(printed) = compose_config(&read) else { return };
-    // The printed file means the same, so printing it changes nothing.
+    // The printed file is equivalent to the input, so parsing and printing it again must give the
+    // same text.
     let again = compose_config(&|path| match path.to_str() {
         Some("/compose.yaml") => Ok(printed.clone().into_bytes()),
         _ => read(path),

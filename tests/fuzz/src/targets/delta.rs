@@ -1,4 +1,4 @@
-//! The delta that a client sends in the place of a build's context.
+//! Fuzzes the delta that a client sends instead of the whole build context.
 
 use super::target::Target;
 use shoal_delta::{Base, Encoder, apply};
@@ -20,7 +20,8 @@ static BASE: LazyLock<Base> = LazyLock::new(|| {
     Base::open(kept.path())
 });
 
-/// The input is first a hostile delta, and then the bytes that a user has added to the context.
+/// Uses the input twice: as a malicious delta, and as bytes that a user has inserted into the build
+/// context.
 fn run(input: &[u8]) {
     let mut output = Vec::new();
     if let Ok(applied) = apply(&BASE, &mut &*input, &mut output, STREAM_BYTES_MAX) {

@@ -1,5 +1,5 @@
-//! The containers' resolver. An input's two parts are a container's packet and the reply of a
-//! server outside.
+//! Fuzzes the containers' DNS resolver. An input's two parts are a container's packet and the reply
+//! of an upstream server.
 
 use super::target::{Target, first_parts, joined};
 use shoal_model::messages::netstate::EndpointId;
@@ -34,8 +34,8 @@ fn run(input: &[u8]) {
     let has_additional_records = question[10..12] != [0, 0];
     assert!(answer.len() <= if has_additional_records { 4_096 } else { 512 });
     if answer != upstream {
-        // A forwarder passes unknown flags on (RFC 5625, section 4.1), also when it cuts an answer.
-        // The library refuses them.
+        // A forwarder passes unknown flags on (RFC 5625, section 4.1), even when it truncates an
+        // answer. The DNS library rejects them, so clear the reserved flag before parsing.
         answer[3] &= !upstream.get(3).map_or(0, |flags| flags & RESERVED_FLAG);
         let packet = Packet::parse(&answer);
         // The DNS library reads fewer types and classes than a client may ask for, so the answer

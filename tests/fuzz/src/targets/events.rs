@@ -1,4 +1,4 @@
-//! What a node answers when a manager asks for its events.
+//! Fuzzes a node's response to a manager's request for its events.
 
 use super::target::Target;
 use shoal_history::events::{Frame, Query};

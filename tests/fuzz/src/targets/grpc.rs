@@ -32,7 +32,8 @@ fn run(input: &[u8]) {
     });
 }
 
-/// The messages that a server must find in a body, and whether the body holds nothing else.
+/// Returns the messages that a server must find in a body, and whether the body contains nothing
+/// else.
 fn unframed(mut body: &[u8]) -> (Vec<&[u8]>, bool) {
     let mut messages = Vec::new();
     while let Some(([0, length @ ..], rest)) = body.split_first_chunk::<5>()
@@ -51,14 +52,14 @@ fn compare<M: Message + Default + PartialEq>(bytes: &[u8]) {
     assert!(decode::<M>(bytes.to_vec().into()).ok() == M::decode(bytes).ok());
 }
 
-/// The client's end of a connection to a new server.
+/// Starts a server, and returns the client's end of a connection to it.
 fn serve(handler: Handler) -> DuplexStream {
     let (near, far) = tokio::io::duplex(grpc::CHUNK_BYTES);
     shoal_spawn::spawn(grpc::serve(Box::new(far), handler, CancellationToken::new()));
     near
 }
 
-/// How many messages the server found, and the status of the call.
+/// Sends a call. Returns how many messages the server found, and the call's status.
 async fn send(pieces: &[&[u8]]) -> Result<(usize, String), h2::Error> {
     async fn acknowledge_each(mut call: Call) -> grpc::Result<()> {
         while call.input.next::<()>().await?.is_some() {

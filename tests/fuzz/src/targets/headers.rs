@@ -27,7 +27,8 @@ fn run(input: &[u8]) {
         if peer[0] != 10 {
             assert_eq!((client.address, client.is_secure), (peer.into(), false));
         }
-        // What a program behind CGI finds under a name.
+        // Returns the values that a CGI program would see under a name. CGI replaces punctuation in
+        // header names with `_`.
         let values = |wanted: &str| -> Vec<_> {
             let cgi =
                 |name: &HeaderName| name.as_str().replace(|it: char| !it.is_alphanumeric(), "_");

@@ -1,5 +1,5 @@
-//! The stream of a volume's move: what a sender says to the receiver, and what the receiver
-//! answers.
+//! Fuzzes the protocol of a volume move in both directions: the sender's messages and the
+//! receiver's replies.
 
 use super::target::{Target, fingerprint};
 use shoal_tree::mirror::{Limits, Pass, Receiver, Sender};
@@ -35,7 +35,7 @@ impl<R, W: Write> Write for Halves<R, W> {
     }
 }
 
-/// Keeps what is read.
+/// A stream that records the bytes read from it.
 struct Recorder<'a>(&'a UnixStream, Vec<u8>);
 
 impl Read for Recorder<'_> {
@@ -82,7 +82,7 @@ fn fill(root: &Path, content: &[u8]) {
     symlink("../outside", root.join("up")).expect("a link");
 }
 
-/// Both directions of a real pass.
+/// Returns the bytes sent in both directions during a real mirror pass.
 fn seeds() -> Vec<Vec<u8>> {
     let scratch = scratch();
     let [from, to] = ["from", "to"].map(|name| scratch.path().join(name));

@@ -1,4 +1,5 @@
-//! The fuzz targets. Each takes any bytes, and panics if the product breaks a rule on them.
+//! The fuzz targets. Each accepts arbitrary bytes, and panics if they make Shoal violate an
+//! invariant.
 
 mod apply;
 mod certificates;

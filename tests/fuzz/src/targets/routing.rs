@@ -81,7 +81,7 @@ fn as_a_task_reads(path: &str, habits: u8) -> Vec<String> {
     segments
 }
 
-/// Takes the input for all that follows `GET /`.
+/// Fuzzes the escaping of request targets, using the input as everything that follows `GET /`.
 fn escape(input: &[u8]) {
     let head = [b"GET /".as_slice(), input].concat();
     let Some(escaped) = Escaper::default().begin(&head) else { return };

@@ -29,13 +29,15 @@ fn run(input: &[u8]) {
     if entries.is_empty() {
         return;
     }
-    // The first name is the start of the archive, and must not look like the mark of a compression.
+    // Prepend a fixed entry, because an archive begins with its first entry's name, which must not
+    // look like the magic number of a compression format.
     let again = read(&[written(&[link("first", Kind::Symlink, b"a")]), written(&entries)].concat());
     assert_eq!(summary(&again[1..]), summary(&entries), "writing changed the archive");
     stays_inside(&archive);
 }
 
-/// A fuzzer can't guess checksums, so each block that looks like a header gets its own.
+/// Sets a valid checksum in each block that looks like a tar header, because a fuzzer can't guess
+/// checksums.
 fn with_checksums(input: &[u8]) -> Vec<u8> {
     let mut archive = input.to_vec();
     for block in archive.chunks_exact_mut(BLOCK_BYTES).filter(|block| &block[257..262] == b"ustar")
@@ -71,7 +73,8 @@ fn written(entries: &[(Entry, Vec<u8>)]) -> Vec<u8> {
     writer.0
 }
 
-/// What the writer keeps. It rounds times, and ends a directory's name with a slash.
+/// Returns the entries without the details that the writer changes: it rounds times, and ends a
+/// directory's name with a slash.
 fn summary(entries: &[(Entry, Vec<u8>)]) -> Vec<(String, &[u8])> {
     let line = |entry: &Entry| {
         let path = entry.path.strip_suffix(b"/").unwrap_or(&entry.path).to_vec();

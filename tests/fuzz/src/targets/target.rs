@@ -1,4 +1,4 @@
-//! What a target consists of, and the pieces that targets share.
+//! The definition of a fuzz target, and helpers that the targets share.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

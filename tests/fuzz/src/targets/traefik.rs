@@ -1,5 +1,5 @@
-//! Traefik's labels. An input is a file of Traefik, and then the labels of each service, one on
-//! each line.
+//! Fuzzes the translation of Traefik's labels. An input is a Traefik configuration file, followed
+//! by the labels of each service, one per line.
 
 use super::target::{Target, joined, parts};
 use shoal_model::route::traefik::TraefikSettings;

@@ -1,4 +1,5 @@
-//! WebSockets. An input is what a client sends, and its parts arrive in separate reads.
+//! Fuzzes WebSockets. An input is the bytes that a client sends, and its parts arrive in separate
+//! reads.
 
 use super::target::{Target, joined, parts};
 use shoal_model::codec::{decode, encode};
@@ -12,7 +13,8 @@ fn run(input: &[u8]) {
     let data = whole.receive(&pieces.concat());
     assert!(data.len() + whole.unsent.len() <= input.len() + 4, "more came out than went in");
 
-    // The result depends neither on the reads, nor on a handover to another process between them.
+    // The result must not depend on how the input is split into reads, nor on a handover to another
+    // process between two reads.
     let mut socket = WebSocket::default();
     let mut found = Vec::new();
     for piece in pieces {

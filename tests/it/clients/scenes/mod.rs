@@ -4,7 +4,7 @@ use crate::harness::{docker_program, shoal_program, with_hosts};
 use std::os::unix::fs::symlink;
 use std::process::Stdio;
 
-/// Ends a test script that hangs.
+/// Timeout for a test script, in seconds.
 const SCENE_SECONDS_MAX: &str = "900";
 
 #[test]
@@ -130,7 +130,8 @@ fn play(scene: &str) {
         }
         let socket = format!("unix://{}", host.socket().display());
         let script = r#". "$0/../../harness/scene.sh"; PATH=$2/bin:$PATH; mkdir "$2/scene"; cd "$2/scene"; . "$0/$1.sh""#;
-        // A file, since what a failed test script leaves running would keep a pipe open.
+        // The output goes to a file, because processes that a failed script leaves running would
+        // keep a pipe open.
         let log = test.dir().join("scene.log");
         let mut command = host.command(["timeout", SCENE_SECONDS_MAX, "bash", "-c", script]);
         command

@@ -30,7 +30,7 @@ fn root_fork_bomb_stays_inside_its_limit_and_can_be_removed() {
     play(script!("limits.sh", "fork_bomb"));
 }
 
-/// Without project quotas in the kernel, only the refusal can be seen.
+/// On a kernel without project quotas, this test can check only that the limit is refused.
 #[test]
 fn root_size_limits_hold_or_are_refused() {
     play(script!("limits.sh", "size_limits"));

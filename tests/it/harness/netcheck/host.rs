@@ -24,7 +24,7 @@ async fn json(host: &Host, words: &[&str]) -> Result<Value, String> {
     serde_json::from_str(output).map_err(|error| format!("{words:?}: {error}: {output}"))
 }
 
-/// Adds the differences from the store.
+/// Compares `host` with the store, and records each mismatch in `differences`.
 pub(super) async fn compare(
     host: &Host,
     store: &Store,
@@ -54,7 +54,7 @@ pub(super) async fn compare(
 }
 
 impl Filter {
-    /// The one table of the overlay, with the instance's tag.
+    /// Reads the overlay's single nftables table, and returns it with the daemon instance's tag.
     async fn read(host: &Host) -> Result<Option<(String, Self)>, String> {
         let tables = json(host, &["nft", "-j", "list", "tables"]).await?;
         let tables = list(&tables["nftables"]).map(|one| text(&one["table"]["name"]));
@@ -88,8 +88,8 @@ impl Filter {
         self.elements.get(name).into_iter().flatten()
     }
 
-    /// Keys of an nftables `verdict` map with the addresses that its chains lead to, following
-    /// nested chains.
+    /// Returns the keys of an nftables `verdict` map, each with the addresses that its chain
+    /// forwards to, following nested chains.
     fn backends(&self, map: &str) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let pairs = self.elements(map).map(|element| {
             let mut found = BTreeSet::new();
@@ -155,8 +155,8 @@ fn joined(key: &Value) -> String {
     }
 }
 
-/// The permitted senders, the links, and the addresses treated as this host's containers must all
-/// agree.
+/// Checks that the filter's permitted senders, the links, and the filter's local addresses all
+/// match this host's containers.
 async fn containers(
     host: &Host,
     tag: &str,
@@ -193,7 +193,8 @@ fn virtual_addresses(store: &Store, node: &str, filter: &Filter, differences: &m
             for vip in service.vips.get(&network.id).into_iter().flatten() {
                 let mut backends = in_network(store, service, network);
                 backends.retain(|backend| backend.is_ipv4() == vip.is_ipv4());
-                // A relay has no client in the network, and need not know its tasks.
+                // A relay has no container in this network, so it need not know all of the
+                // network's tasks.
                 if !network.leases.contains_key(node) {
                     let Some(known) = found.get(&vip.to_string()) else { continue };
                     backends.retain(|backend| known.contains(backend));
@@ -211,8 +212,9 @@ fn in_network(store: &Store, service: &Service, network: &Network) -> BTreeSet<I
     ends.filter_map(|end| end.addresses.get(&network.id)).flatten().copied().collect()
 }
 
-/// Where a task's published ports lead to: its service's first network, and for IPv6, if that has
-/// none, the network that is there for these ports.
+/// Returns the addresses to which a task's published ports are forwarded: those in its service's
+/// first network. If that network has no IPv6, the IPv6 address comes from the extra network that
+/// exists for published ports.
 fn behind_ports(service: &Service, end: &End) -> Vec<IpAddr> {
     let first = match service.networks.first() {
         Some(first) => end.addresses.get(first),
@@ -259,10 +261,10 @@ fn compare_backends(
     }
 }
 
-/// A route: where to, by which device (none: nowhere).
+/// A route's destination and output device. Without a device, the route leads nowhere.
 type Route = (Block, Option<String>);
 
-/// The routes of the main table that have our origin.
+/// Compares Shoal's routes in the main routing table with the store.
 async fn routes(
     host: &Host,
     tag: &str,
@@ -312,7 +314,7 @@ async fn routes(
     Ok(())
 }
 
-/// The other ends of the tunnel: a neighbour and a rule each.
+/// Checks that each remote end of the tunnel has a neighbour entry and a routing rule.
 async fn marks(
     host: &Host,
     tag: &str,
@@ -358,7 +360,8 @@ async fn kernel_peers(host: &Host) -> Result<Vec<Vec<u8>>, String> {
     Ok(listed.map_err(|error| error.to_string())?.lines().map(bytes).collect())
 }
 
-/// Peers of the device, as the kernel or netd says, and containers with a resolver.
+/// Checks the WireGuard device's peers, as reported by the kernel or netd, and the containers that
+/// have a resolver.
 async fn device(
     host: &Host,
     store: &Store,
@@ -367,8 +370,8 @@ async fn device(
     differences: &mut Differences,
 ) -> Result<(), String> {
     let options = NetdOptions {
-        // netd must already be running. This path makes sure that none is started outside of its
-        // host.
+        // netd must already be running. The nonexistent path ensures that the test can't start
+        // another netd outside of the host.
         exe: PathBuf::from("/nonexistent"),
         run_root: host.dir.join("run"),
         log: "off".to_owned(),
@@ -403,7 +406,7 @@ async fn device(
     Ok(())
 }
 
-/// A container's own addresses, and how it resolves names.
+/// Checks a container's addresses and name resolution from inside its network namespace.
 async fn inside(
     host: &Host,
     store: &Store,

@@ -1,8 +1,8 @@
-//! Compares what the kernel of every live host has with what the managers' store says: nothing
-//! more, nothing less.
+//! Checks that the kernel state of every live host exactly matches the managers' store.
 //!
-//! The store is read by the API, the kernel by `nft`, `ip`, `wg` and what `shoal netd` says of its
-//! device. Nothing here uses the code that plans or applies networks: both could be wrong alike.
+//! The store is read through the API, and the kernel state through `nft`, `ip`, `wg` and the device
+//! report of `shoal netd`. Nothing here uses the code that plans or applies networks, because a
+//! shared bug would go unnoticed.
 
 mod host;
 mod store;
@@ -15,8 +15,8 @@ use std::time::Duration;
 use store::Store;
 pub(crate) use store::get;
 
-/// Longest time for an undisturbed cluster to come to rest: a lost host must be found dead, its
-/// tasks replaced, and its leases given back to the nodes that need them.
+/// Longest time for an undisturbed cluster to converge: a lost host must be declared down, its
+/// tasks replaced, and its leases reassigned to the nodes that need them.
 const REST_MAX: Duration = Duration::from_secs(20);
 
 /// Like [`crate::harness::with_cluster`], and in the end every live host matches the store.
@@ -83,7 +83,8 @@ pub(crate) async fn violations(test: &TestCluster) -> Result<Vec<String>, String
         differences.host.clone_from(&host.name);
         host::compare(host, &before, &mut differences).await?;
     }
-    // Data read piece by piece is only consistent if nothing changed in between.
+    // The comparison takes many separate reads, so it is valid only if the store did not change in
+    // the meantime.
     if Store::read(manager).await? == before {
         Ok(differences.found)
     } else {

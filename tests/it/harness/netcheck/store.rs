@@ -6,7 +6,7 @@ use shoal_playground::Host;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A block of addresses: the first one and its bits.
+/// A block of addresses: its first address and its prefix length.
 pub(super) type Block = (IpAddr, u8);
 
 /// A node.
@@ -34,7 +34,8 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// An endpoint's addresses: that of IPv6 has the same place in its subnet as that of IPv4.
+    /// Returns an endpoint's addresses. The IPv6 address has the same offset in its subnet as the
+    /// IPv4 address.
     fn addresses(&self, ipv4: Ipv4Addr) -> BTreeSet<IpAddr> {
         let place = u128::from(u32::from(ipv4) - u32::from(self.subnet.0));
         let ipv6 = self.subnet6.map(|(net, _)| Ipv6Addr::from(u128::from(net) | place));
@@ -57,7 +58,7 @@ pub(super) struct Service {
     pub(super) ports: BTreeSet<(String, u16)>,
 }
 
-/// A task or a container in networks.
+/// A network endpoint: a task or container that is attached to networks.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct End {
     pub(super) service: Option<String>,
@@ -69,7 +70,7 @@ pub(super) struct End {
     last_resort: bool,
 }
 
-/// Everything about networks.
+/// The cluster's network state, as the managers report it.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Store {
     pub(super) nodes: Vec<Node>,
@@ -78,7 +79,7 @@ pub(super) struct Store {
     pub(super) ends: Vec<End>,
 }
 
-/// Asks a daemon.
+/// Sends a GET request to a host's daemon, and returns the JSON response.
 pub(crate) async fn get(host: &Host, path: &str) -> Result<Value, String> {
     let output = tokio::process::Command::new("curl")
         .args(["-sS", "--fail-with-body", "-m", "10", "--unix-socket"])
@@ -103,7 +104,7 @@ pub(super) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// `10.0.1.0/24`, or an address alone.
+/// Parses a CIDR block such as `10.0.1.0/24`, or a single address.
 pub(super) fn block(text: &str) -> Option<Block> {
     let (address, bits) = text.split_once('/').unwrap_or((text, ""));
     let address: IpAddr = address.parse().ok()?;
@@ -126,8 +127,8 @@ impl Store {
         Ok(Self { nodes, networks, services, ends })
     }
 
-    /// The networks that a node knows: those in which it has addresses, or for a relay all in which
-    /// any node has.
+    /// Returns the networks that must be configured on a node: those in which it leases addresses
+    /// or, for a relay, those in which any node does.
     pub(super) fn networks_of(&self, node: &str) -> impl Iterator<Item = &Network> {
         let is_relay = self.is_relay(node);
         self.networks.iter().filter(move |network| {
@@ -146,8 +147,8 @@ impl Store {
         ends.filter(move |end| if has_listed { end.rotation } else { end.last_resort })
     }
 
-    /// The other nodes that `node` knows: those in its networks, and those with a task behind a
-    /// published port. A relay, and a node that has such a task itself, knows all others.
+    /// Returns the expected peers of `node`: the nodes in its networks, and the nodes with a task
+    /// behind a published port. A relay, or a node with such a task, has all other nodes as peers.
     pub(super) fn known_to(&self, node: &str) -> Vec<&Node> {
         let doors: BTreeSet<&str> = self
             .ends
@@ -253,7 +254,7 @@ fn service(value: &Value) -> Service {
     }
 }
 
-/// A task with addresses that has not ended.
+/// Parses a task into an endpoint. Returns `None` if it has ended or has no addresses.
 fn task(value: &Value, networks: &[Network], nodes: &[Node]) -> Option<End> {
     const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
     let state = text(&value["Status"]["State"]);

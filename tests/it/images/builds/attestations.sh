@@ -51,6 +51,6 @@ as_files() {
     refused '`link.spdx.json` is not an in-toto statement' build --sbom "generator=scanner,DO=busybox ln -s ${PWD%/*}/out/sbom.spdx.json link.spdx.json"
     refused '`version=v0.2` is not supported' build --provenance version=v0.2
     refused 'type `other` is not supported' build --attest type=other
-    steps 'ARG BUILDKIT_SBOM_SCAN_STAGE=true'; refused 'only the result is scanned' build --sbom true
+    steps 'ARG BUILDKIT_SBOM_SCAN_STAGE=true'; refused 'only the final image is scanned' build --sbom true
     is '' shoal images -q built; soon nothing_left
 }

@@ -124,7 +124,7 @@ logins_by_secrets() {
     shoal build -t built --secret id=GIT_AUTH_TOKEN,env=TOKEN --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1 $url/repo.git#v1
     within 'test -e /app/.git/refs/tags/v1 && ! grep -ri -e hush -e authorization /app'
     refused 'use true or false' shoal build "$url/repo.git?submodules=yes"
-    refused 'not its checksum' shoal build --secret id=GIT_AUTH_TOKEN,env=TOKEN "$url/repo.git?checksum=000000000"
+    refused 'not match the given checksum' shoal build --secret id=GIT_AUTH_TOKEN,env=TOKEN "$url/repo.git?checksum=000000000"
     steps "ADD $url/repo.git /r" "ADD $url/file /"
     refused 401 build --network host --secret id=GIT_AUTH_HEADER.127.0.0.1:8000,env=HEADER
     build --network host --secret id=GIT_AUTH_TOKEN,env=TOKEN --secret id=HTTP_AUTH_HEADER_127.0.0.1,env=HEADER

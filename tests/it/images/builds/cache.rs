@@ -10,7 +10,7 @@ fn root_a_copy_stays_cached_while_what_it_meets_is_the_same() {
     scene(script!("cache.sh", "cached_copy"));
 }
 
-/// The second machine has other times in its context and another umask.
+/// The second machine has different file times in its build context, and a different umask.
 #[test]
 fn root_two_machines_build_the_same_bytes() {
     crate::harness::host_script::play(script!("cache_own_daemon.sh", "same_bytes"));

@@ -57,7 +57,7 @@ cache_in_a_registry() {
 cache_in_a_directory() {
     steps 'RUN cat /proc/sys/kernel/random/uuid >/once; head -c 3000000 /dev/urandom >/large'
     forget() { shoal rmi built; shoal image prune -f; shoal builder prune -af; }
-    has 'holds no cache' build --cache-from type=local,src=../cache --cache-to type=local,dest=../cache
+    has 'contains no build cache' build --cache-from type=local,src=../cache --cache-to type=local,dest=../cache
     once=$(within 'cat /once'); build --cache-to type=local,dest=../cache,mode=max
     has shoal.steps skopeo inspect --config --raw oci:../cache:latest
     forget; is 0 ran --cache-from type=local,src=../cache; is "${once:?}" within 'cat /once'

@@ -11,7 +11,8 @@ fn killed(stride: u32) {
     host_script::play(&format!("{EVERY_STEP}stride={stride}{script}"));
 }
 
-/// Gives a build more and more of what `df` calls `column`, until it succeeds.
+/// Repeats a build with more and more of a disk resource, until it succeeds. `column` is the
+/// resource's column in the output of `df`.
 fn starved(option: &str, column: &str, unit: &str, stride: u32) {
     let script = script!("faults_own_daemon.sh", "starved_of_room");
     host_script::play(&format!(

@@ -49,7 +49,7 @@ shared_budget() {
 
 links_out_of_a_repository() {
     export WORD='[classified'; echo "$WORD" >../private; mkdir inside; echo 'FROM busybox' >inside/file
-    leads_out() { refused 'a link that leads out' "$@"; case $got in *classified*) wrong "$@";; esac; }
+    leads_out() { refused 'link that points outside' "$@"; case $got in *classified*) wrong "$@";; esac; }
     for target in /proc/self/environ ../private; do
         ln -s $target Dockerfile; leads_out build; leads_out build -f Dockerfile; leads_out build --check; rm Dockerfile
         for name in .dockerignore Dockerfile.dockerignore; do
@@ -102,7 +102,7 @@ hostile_git_urls() {
         steps "ADD '$address' /r"; refused Dockerfile:2 build
     done
     test ! -e "$top/hit"
-    steps "ADD git@127.0.0.1:x.git /r"; refused 'ADD over ssh needs your agent' build
+    steps "ADD git@127.0.0.1:x.git /r"; refused 'ADD over ssh needs your SSH agent' build
     steps "ADD --keep-git-dir=true http://me:classified@127.0.0.1:8000/links.git?branch=main /r"
     build; within 'test -e /r/.git/HEAD && ! grep -r classified /r/.git'
     has 'Using cache' build

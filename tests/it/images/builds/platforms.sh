@@ -23,9 +23,9 @@ several_platforms() {
     shoal build -t "$hub/one" --platform "$own" -o type=registry,oci-mediatypes=false .
     has vnd.docker.distribution.manifest.v2 remote one --raw; has rootfs.diff.tar.gzip remote one --raw
     shoal build -t plain --platform "$own" .; shoal push "$hub/app"; has '"variant":"v7"' remote app --raw
-    refused "need OCI's media types" build --annotation a=b -o type=image,oci-mediatypes=false
+    refused "need OCI media types" build --annotation a=b -o type=image,oci-mediatypes=false
     refused 'a push needs a name' shoal build -o type=registry .
-    refused 'add that to --platform' build --annotation 'manifest[linux/s390x]:a=b'
+    refused 'add it to --platform' build --annotation 'manifest[linux/s390x]:a=b'
 
     # Bases for other platforms come from the store or the registry, and take no name.
     copies() { printf 'FROM %s\nCOPY Dockerfile /\n' "$1" >Dockerfile; shift; rm -rf ../files; shoal build -o ../files "$@" .; }

@@ -1,5 +1,5 @@
-//! Variables, mounts and downloads mean what they mean to BuildKit. `clients/scenes/same_builds.sh`
-//! compares with BuildKit itself.
+//! Variables, mounts and downloads have the same semantics as in BuildKit.
+//! `clients/scenes/same_builds.sh` compares with BuildKit itself.
 
 use super::{PRELUDE, scene};
 use crate::harness::{script, with_hosts};

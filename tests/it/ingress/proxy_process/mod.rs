@@ -1,4 +1,4 @@
-//! The proxy as a process: what it may do, what it survives, and when it has its ports.
+//! The proxy process: its privileges, the failures that it survives, and when it holds its ports.
 
 use std::path::Path;
 

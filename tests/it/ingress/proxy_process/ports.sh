@@ -6,7 +6,7 @@ soon curl -fs http://127.0.0.1:443/
 docker run -d --name old -p 80:80 --stop-signal KILL busybox sleep 600
 shop
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-soon says 'routes need port 80, which the container `old` has' shoal route ls
+soon says 'routes need port 80, which is in use by the container `old`' shoal route ls
 says '^shoal_proxy_failing 1' metrics
 docker rm -f old
 soon says "routes need port 443, which the process .python3. (pid $python) has" shoal route ls
@@ -18,7 +18,7 @@ kill $python
 shoal svc create --name traefik --no-resolve-image --stop-signal KILL -p 443:443 busybox sleep 600
 shop
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-soon says 'routes need port 443, which the service `traefik` has' shoal route ls
+soon says 'routes need port 443, which is in use by the service `traefik`' shoal route ls
 shoal svc rm traefik
 soon is hello get
 says '^shoal_proxy_failing 0' metrics

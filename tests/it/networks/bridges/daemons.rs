@@ -17,7 +17,8 @@ fn root_names_and_ports_outlive_the_daemon_netd_and_a_flushed_firewall() {
         crash(test, works, "").await;
         on_host(test, works).await;
         kill(Pid::from_raw(netd_pid(test.cluster().host(HOST).unwrap())), Signal::SIGKILL).unwrap();
-        // The full check, which runs every 5 s, would need over 25 s for these repairs.
+        // Each flushed ruleset must be restored promptly. Relying on the full check, which runs
+        // every 5 s, these repairs would take over 25 s and time out.
         let flushes = r#"timeout 20 sh -ec 'for _ in 1 2 3 4 5 6; do
             nft flush ruleset; until nft list tables ip | grep -q shoal; do sleep .1; done
             done'"#;
@@ -95,7 +96,8 @@ fn root_disconnect_that_a_crash_cuts_short_is_undone() {
             serve web --network a -p 8000:80; docker network connect b web
             "#;
         on_host(test, start).await;
-        // The change waits for netd after the interface is gone, and before it is recorded.
+        // Freeze netd, so that the disconnect blocks after it has removed the interface and before
+        // it has recorded the change.
         let netd = Pid::from_raw(netd_pid(test.cluster().host(HOST).unwrap()));
         kill(netd, Signal::SIGSTOP).unwrap();
         let halfway = "(docker network disconnect a web) >log 2>&1 & soon refused exist at web ip link show eth0";

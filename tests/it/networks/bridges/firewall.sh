@@ -57,7 +57,7 @@ closed_ports() {
                 add rule inet wall input meta l4proto ipv6-icmp accept'
     serve web --network net -p 8000:80 -p 8001:80 -p 8003:80 2>warned
     has 'port 8000-8001/tcp is closed' cat warned; has 'port 8003/tcp is closed' docker info
-    has 'chosen later' docker run --rm -p 80 busybox true
+    has 'automatically assigned' docker run --rm -p 80 busybox true
     is '' docker run --rm -p 127.0.0.1:8002:80 busybox true
     is wan get web 192.0.2.2; is web get host 127.0.0.1:8000
     silent wan 192.0.2.1:8000; silent wan '[fd02::1]:8000'

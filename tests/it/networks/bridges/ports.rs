@@ -22,8 +22,8 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
             || (TcpListener::bind("0.0.0.0:80").unwrap(), UdpSocket::bind("0.0.0.0:80").unwrap());
         let (listener, server) = Space::of_container(test, HOST, id.trim()).run(bind);
         Space::of_host(test, HOST).run(|| {
-            // The server's ends are closed after their answer, so that this process needs half as
-            // many descriptors.
+            // The server's side of each connection is closed after its answer, so that this process
+            // needs half as many descriptors.
             let connect = |number: u32| {
                 let client = TcpStream::connect((
                     if number.is_multiple_of(10) { "::1" } else { "127.0.0.1" },
@@ -38,7 +38,7 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
                 client.read_exact(&mut answer).unwrap();
                 assert_eq!(answer, number.to_be_bytes());
             }
-            // More clients than the proxy remembers.
+            // Use more clients than the proxy can track.
             for address in ["127.0.0.1", "::1"].repeat(400) {
                 let client = UdpSocket::bind((address, 0)).unwrap();
                 for socket in [&client, &server] {

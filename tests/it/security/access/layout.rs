@@ -1,4 +1,4 @@
-//! Makes up the networks, services and labels of a cluster, and creates them.
+//! Generates the networks, services and labels of a test cluster, and creates them.
 
 use super::rule::{LOOPBACK, Network, Node, Published, Task};
 use crate::harness::spaces::{Space, wire};
@@ -12,13 +12,13 @@ use shoal_model::spec::Protocol;
 use std::net::IpAddr;
 
 pub(super) const NODES: [&str; 3] = ["manager1", "worker1", "worker2"];
-/// A machine beside the cluster.
+/// A machine outside of the cluster.
 pub(super) const OUTSIDER: &str = "client";
 /// Every task listens on these, with TCP and UDP.
 pub(super) const PORTS: [u16; 3] = [81, 82, 83];
 const RANDOM_SERVICES: usize = 6;
 
-/// What a user declares.
+/// The cluster configuration, as a user declares it.
 #[derive(Debug)]
 pub(super) struct Layout {
     pub(super) nodes: Vec<Node>,
@@ -78,8 +78,8 @@ fn name_of(network: &Network) -> &str {
 }
 
 impl Layout {
-    /// A shop, a blog and an inner service, with every way around a guard that is known to have
-    /// existed.
+    /// Returns a fixed layout of a shop, a blog and an internal service, which covers every known
+    /// past bypass of a route's access control.
     pub(super) fn shop(test: &TestCluster) -> Self {
         let tcp = |port, addrs| {
             vec![Published { protocol: Protocol::Tcp, port, target: 81, addrs, allow: Vec::new() }]
@@ -97,7 +97,8 @@ impl Layout {
             service(0, &[0], tcp(5432, vec![LOOPBACK]), None),
             service(0, &[1], tcp(8001, Vec::new()), route(Guard::BasicAuth)),
             service(1, &[], tcp(8002, Vec::new()), None),
-            // An inner service, whose guard runs on a worker that is no ingress node.
+            // An internal service, whose `forward-auth` service runs on a worker that is not an
+            // ingress node.
             service(1, &[2], Vec::new(), route(Guard::ForwardAuth(4, 83))),
             service(2, &[2], Vec::new(), None),
             service(2, &[], Vec::new(), route(Guard::Allow)),
@@ -156,7 +157,8 @@ impl Layout {
         for Node { name, is_ingress, .. } in &self.nodes {
             let add = format!("node update --label-add shoal.ingress={is_ingress} {name}");
             test.shoal("manager1", &add).await;
-            // Without a label, the role decides.
+            // Remove the label where the node's role gives the same result: without it, only
+            // managers are ingress nodes.
             if *is_ingress == name.starts_with("manager") {
                 test.shoal("manager1", &format!("node update --label-rm shoal.ingress {name}"))
                     .await;
@@ -227,8 +229,8 @@ impl Layout {
                 Guard::Redirect => ",redirect=elsewhere.test".to_owned(),
             };
             line += &format!(" --route svc{index}.test{rest}");
-            // The test listens in the task only once it runs, and a task with data does not wait
-            // for its port.
+            // Add a mount, because a task with data counts as running without waiting for its port.
+            // The test starts listening in the task only once it runs.
             line += " --mount type=bind,src=/dev/null,dst=/data";
         }
         line + " --stop-signal KILL busybox sleep 100000"

@@ -1,4 +1,4 @@
-//! A machine beside the cluster plays the metadata service of a cloud.
+//! A machine outside of the cluster simulates a cloud's metadata service.
 
 use super::{OUTSIDER, on_host};
 use crate::harness::spaces::{Space, add_ipv6, wire};
@@ -81,14 +81,15 @@ fn root_the_clouds_metadata_is_closed_to_tasks_that_have_not_asked_for_it() {
         reaches("a plain container", &plain, &places(80, false)).await;
         reaches("the machine", &Space::of_host(test, WORKER), &places(80, true)).await;
 
-        // The switch applies to running tasks.
+        // Changing the setting affects tasks that are already running.
         test.shoal("manager1", "swarm update --cloud-metadata open").await;
         for (space, ipv6) in &closed {
             reaches("a task of an open cluster", space, &places(80, *ipv6)).await;
         }
         test.shoal("manager1", "swarm update --cloud-metadata closed").await;
         eventually("running tasks are refused again", async || all_refused()).await;
-        // Docker's client knows no such setting, and must not lose it.
+        // Docker's client does not know this setting, and an update through it must not reset the
+        // setting.
         test.docker("manager1", &["swarm", "update", "--task-history-limit", "3"]).await;
         let format = ["info", "--format", "{{json .Swarm.Cluster.Spec.Labels}}"];
         let labels = test.docker("manager1", &format).await;

@@ -1,7 +1,7 @@
 //! Who can reach a task, and what a task can reach.
 //!
-//! Clusters are made up, and every task, every node and an outsider try every way to every task.
-//! The kernel must do what [`rule::may_reach`] says.
+//! The tests generate clusters. Every task, every node and an outside machine then try every path
+//! to every task. The kernel must allow exactly what [`rule::may_reach`] allows.
 
 mod layout;
 mod metadata;
@@ -20,7 +20,8 @@ use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The mark of packets for the tunnel. The end of a node's mesh address is added to it.
+/// The base firewall mark of packets for the tunnel. The low bits of a node's mesh address are
+/// added to it.
 const TUNNEL_MARK: u32 = 0x5310_0000;
 
 #[test]
@@ -48,8 +49,8 @@ fn with_outsider(body: impl AsyncFnOnce(&mut TestCluster)) {
         test.wait_ready(NODES.len()).await;
         test.allow_slow_restarts().await;
         test.shoal_script("echo 'nobody:{SHA}x' | shoal secret create users -").await;
-        // The outsider takes 127.0.0.1 for an address of the manager, and accepts answers from
-        // there.
+        // Make the outside machine route 127.0.0.1 to the manager, and accept replies from that
+        // address.
         let manager = wire(test, NODES[0]).v4;
         let script = format!(
             "ip addr flush dev lo; echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
@@ -64,7 +65,7 @@ async fn on_host(test: &TestCluster, host: &str, script: &str) {
     test.cluster().host(host).unwrap().run(["sh", "-ec", script]).await.unwrap();
 }
 
-/// Creates the layout, and tries everything from everywhere.
+/// Creates the layout, and probes every path from every client.
 async fn compare(test: &TestCluster, layout: &Layout) {
     let running = layout.create(test).await;
     let mut servers = Servers::default();
@@ -96,7 +97,7 @@ async fn compare(test: &TestCluster, layout: &Layout) {
     println!("{} probes, of which {} are forbidden", planner.last_id, checker.forbidden.len());
 }
 
-/// Lists what a client can try.
+/// Lists the paths that a client can try.
 struct Planner<'a> {
     nodes: &'a [Node],
     running: &'a [Running],
@@ -160,7 +161,7 @@ impl<'a> Planner<'a> {
             Client::Outsider(_) => (None, false),
         };
         let is_elsewhere = home.is_some_and(|home| home != task.node.name);
-        // Every node has a tunnel to those that run a task with a published port.
+        // Every node has a tunnel to each node that runs a task with a published port.
         let mut beside = self.running.iter().filter(|other| other.task.node == task.node);
         let has_tunnel = is_elsewhere
             && matches!(client, Client::Node(_))
@@ -182,8 +183,8 @@ impl<'a> Planner<'a> {
                 vips.map(|(network, vip)| (Way::Virtual(network), SocketAddr::new(*vip, port))),
             );
         }
-        // A task's way back to itself crosses no guard, and works only from the address that the
-        // port leads to.
+        // Skip a task's connections to its own published ports. They bypass no access control, and
+        // work only from the address that the port forwards to.
         for node in self.nodes.iter().filter(|_| !is_itself) {
             let is_loopbacks =
                 home.unwrap_or(NODES[0]) == node.name && !matches!(client, Client::Task(..));

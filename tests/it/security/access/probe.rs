@@ -85,8 +85,8 @@ fn source(probe: &Probe) -> SocketAddr {
     SocketAddr::new(probe.from.unwrap_or(any), 0)
 }
 
-/// Makes a socket that belongs to the probe's user. The kernel takes that from the calling thread's
-/// user for files.
+/// Creates a socket that is owned by the probe's user. The kernel takes the owner from the calling
+/// thread's file system user id.
 fn as_user<T>(probe: &Probe, make: impl FnOnce() -> T) -> T {
     const NOBODY: u32 = 65_534;
     let own = setfsuid(Uid::from_raw(if probe.is_of_proxy { NOBODY } else { 0 }));
@@ -106,6 +106,7 @@ fn socket(probe: &Probe) -> TcpSocket {
 fn send(probe: &Probe) {
     let socket = as_user(probe, || UdpSocket::bind(source(probe))).unwrap();
     setsockopt(&socket, Mark, &probe.mark).unwrap();
-    // A missing route or a rule of the sender's own host is one way of not arriving.
+    // Ignore send errors: a missing route, or a rule on the sender's own host, just means that the
+    // probe does not arrive.
     drop(socket.send_to(&probe.id.to_ne_bytes(), probe.to));
 }

@@ -1,4 +1,5 @@
-//! Who may reach what. docs/explanations/security.md says the same in words.
+//! The reference model of which client may reach which task. docs/explanations/security.md states
+//! the same rules in prose.
 //!
 //! This is written from what users declare, and shares no code with the packet filter.
 
@@ -9,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 pub(super) struct Node {
     pub(super) name: &'static str,
     pub(super) is_ingress: bool,
-    /// Its addresses on the cable, IPv4 first.
+    /// The node's addresses on the physical network, IPv4 first.
     pub(super) addresses: [IpAddr; 2],
 }
 
@@ -39,10 +40,10 @@ pub(super) struct Published {
 pub(super) struct Task {
     pub(super) name: String,
     pub(super) node: Node,
-    /// Its first network comes first.
+    /// The task's addresses, starting with those in its first network.
     pub(super) addresses: Vec<(Network, IpAddr)>,
     pub(super) published: Vec<Published>,
-    /// The ports that a route leads to, or that the `forward-auth` of a route asks.
+    /// The ports that a route forwards to, or that the `forward-auth` of a route queries.
     pub(super) routed: Vec<u16>,
 }
 
@@ -77,8 +78,8 @@ pub(super) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Whether a client may open a connection to a task.
 pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol: Protocol) -> bool {
     match (client, way) {
-        // The members of a network reach each other at all ports. The ingress network makes nobody
-        // a member.
+        // The members of a network reach each other at all ports. Being in the ingress network does
+        // not count as membership.
         (Client::Task(_, own, _), Way::Direct(network, ..) | Way::Virtual(network)) => {
             own == network && *network != Network::Ingress
         }
@@ -93,7 +94,7 @@ pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol:
                 && address == task.addresses[0].1
                 && task.routed.contains(&port)
         }
-        // Every node passes the clients of published ports on.
+        // Every node may forward the clients of published ports through the tunnel.
         (Client::Node(_), Way::Tunnel(address, port)) => {
             let leads_there = |one: &Published| (one.protocol, one.target) == (protocol, port);
             task.published.iter().any(leads_there)
@@ -130,8 +131,8 @@ fn seen_as(client: Client<'_>, node: &Node, address: IpAddr, network: &Network) 
 }
 
 impl Task {
-    /// Where published ports lead in the family of `like`: to the first network, or else to the
-    /// ingress network.
+    /// Returns the task's address to which published ports forward, in the IP family of `like`: the
+    /// one in its first network, or else in the ingress network.
     fn ingress_nodes(&self, like: IpAddr) -> Option<&(Network, IpAddr)> {
         let first = &self.addresses[0].0;
         self.addresses.iter().find(|(network, address)| {

@@ -76,7 +76,8 @@ mod ci {
             for (verb, target) in [("run --rm", "busybox"), ("exec", "box")] {
                 let line = format!("{verb} -e PATH={} {target} echo escaped", search.join(":"));
                 assert_has(&attempt(test, &line, &[]).await, "exec: \"echo\"");
-                // The fourth is the directory that `ls` reads.
+                // Only the standard streams may be open. Descriptor 3 is the directory that `ls`
+                // reads.
                 assert_eq!(
                     attempt(test, verb, &[target, "ls", "/proc/self/fd"]).await,
                     "0\n1\n2\n3"
@@ -111,7 +112,7 @@ mod ci {
     #[test]
     fn root_account_files_may_be_devices_pipes_or_huge() {
         with_host(async |test| {
-            // No driver has this number, so opening the node fails.
+            // No driver has this major number, so opening the device node fails.
             for entry in
                 [Device("etc/passwd", 60, 0), Device("etc/group", 60, 0), Fifo("etc/passwd")]
             {

@@ -24,7 +24,7 @@ mod ci {
             for name in ["proc", "sys", "dev"] {
                 let script = "true >> /real/sys/kernel/core_pattern && echo escaped";
                 let output = sh(test, &format!("run --rm {name}"), script).await;
-                assert_has(&output, &format!("mount `/{name}`: the image has a symbolic link"));
+                assert_has(&output, &format!("mount `/{name}`: this path is a symbolic link"));
             }
         });
     }
@@ -75,7 +75,8 @@ mod ci {
     fn root_shared_memory_of_a_hostile_container_is_not_its_proc() {
         with_host(async |test| {
             import(test, "hostile", &[Change("VOLUME /dev")]).await;
-            // Only a container that has joined another passes on its own `/dev/shm`.
+            // Set up a chain of containers, because only a container that has joined another's IPC
+            // namespace passes on its own `/dev/shm`.
             test.shoal(HOST, "run -d --name first --ipc shareable busybox sleep 1000").await;
             test.shoal(HOST, "run -d --name box --ipc container:first hostile sleep 1000").await;
             test.shoal(HOST, "exec box busybox ln -s /proc/sys /dev/shm").await;
@@ -188,7 +189,8 @@ mod ci {
     fn root_image_mounts_nothing_on_its_root() {
         with_host(async |test| {
             import(test, "hostile", &[Link("data", "/"), Change("VOLUME /data")]).await;
-            assert_has(&attempt(test, "run --rm hostile echo started", &[]).await, "leads to `/`");
+            let output = attempt(test, "run --rm hostile echo started", &[]).await;
+            assert_has(&output, "resolves to `/`");
         });
     }
 }

@@ -118,7 +118,8 @@ mod ci {
     fn root_router_advertisements_reach_neither_host_nor_neighbour() {
         with_cluster(1, 0, async |test| {
             let host = test.cluster().host(HOST).unwrap();
-            // The setting of a host that forwards IPv6 and still needs its own router.
+            // Accept router advertisements, as a host does that forwards IPv6 and still needs its
+            // own router.
             host.run(["sysctl", "net.ipv6.conf.default.accept_ra=2"]).await.unwrap();
             test.shoal(HOST, "network create -d overlay --attachable --ipv6 routed").await;
             test.shoal(HOST, "network create --ipv6 bridged").await;
@@ -131,7 +132,8 @@ mod ci {
                     &IPV6,
                     &advertisement(),
                 ]]);
-                // The ping follows the advertisement over the same links.
+                // The ping takes the same links as the advertisement, so the advertisement has
+                // arrived once the ping returns.
                 let address = Ipv4Addr::from(victim.address);
                 test.shoal(HOST, &format!("exec attacker-{network} ping -c 1 {address}")).await;
                 let routes = attempt(test, &format!("exec victim-{network} ip -6 route"), &[])

@@ -27,12 +27,12 @@ rm .env
 thief stack deploy -c compose.yaml shop
 
 echo 'services: {db: {secrets: [backup]}}' >loot.yaml
-refused 'opens backups' thief stack deploy -c compose.yaml -c loot.yaml shop
-refused 'opens backups' thief svc update --secret-add shop_backup shop_db
+refused 'holds backup keys' thief stack deploy -c compose.yaml -c loot.yaml shop
+refused 'holds backup keys' thief svc update --secret-add shop_backup shop_db
 echo WORDS=other >.env
 refused 'permission denied' thief stack deploy --variables local -c compose.yaml shop
 rm .env
-refused 'only an admin changes its variables' thief env set -p shop WORDS=evil
+refused 'only an admin can change its variables' thief env set -p shop WORDS=evil
 
 thief volume backup shop_data --keep-daily 1
 soon has 'given a shorter retention' status
@@ -42,6 +42,6 @@ has 'differ from the file in the retention' shoal stack deploy --plan -c compose
 sed -i 's/x-backup: .*/x-backup: off/' compose.yaml
 thief stack deploy -c compose.yaml shop
 soon has 'were turned off' status
-refused 'opens backups' thief svc update --secret-add shop_backup shop_db
+refused 'holds backup keys' thief svc update --secret-add shop_backup shop_db
 shoal stack allow shop --secret shop_backup
 thief svc update --secret-add shop_backup shop_db

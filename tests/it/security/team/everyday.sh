@@ -25,7 +25,7 @@ shoal stack deploy -d -c compose.yaml bank
 open_port
 is 'STACKS KIND NAME DETAIL shop* image busybox' shoal stack allow 'shop*' --image busybox
 is 'STACKS KIND NAME DETAIL blog image busybox' shoal stack allow blog --image busybox
-has 'blog: nothing beyond' shoal stack disallow blog --image busybox
+has 'blog: no exceptions' shoal stack disallow blog --image busybox
 invite dan --role deployer --stack 'shop*' --hostname shop.test
 invite vera --role viewer --stack 'shop*'
 # `unrefused NAME COMMAND…` works like `as`. A command that succeeds must have left no refusal in the audit log.
@@ -64,10 +64,10 @@ has hunter2 dan svc inspect shop_web
 
 # The suggested fix for one preview differs from the fix for all previews.
 printf 'services:\n  web:\n    x-routes: ["pr-1.preview.test:80"]\n' >preview.yaml
-refused "put 'shop*' in place" dan stack deploy --plan --expires 1h -c compose.yaml -c preview.yaml shop-pr-1
+refused "name with 'shop*'" dan stack deploy --plan --expires 1h -c compose.yaml -c preview.yaml shop-pr-1
 dan stack deploy --plan -c compose.yaml -c preview.yaml shop-2 >lasting.out 2>&1 && exit 1
 has '--hostname pr-1.preview.test' cat lasting.out
-lacks 'in place' cat lasting.out
+lacks 'all previews' cat lasting.out
 
 # `shows TEXT COMMAND…`: both see the text and nothing of the other stack, and the viewer sees no environment.
 shows() {

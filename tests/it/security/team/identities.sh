@@ -16,7 +16,7 @@ open_port
 refused 'needs stacks' shoal user invite anna --role deployer
 refused "can't be limited" shoal user invite anna --role admin --stack shop
 refused 'is reserved' shoal user invite root --role viewer --stack shop
-refused 'at most 366 days' shoal token create ci --role viewer --stack shop --expires 400d
+refused 'within 366 days' shoal token create ci --role viewer --stack shop --expires 400d
 is '' shoal user ls -q
 
 # These expire while the rest goes on.
@@ -123,7 +123,7 @@ done
 # A cluster that goes on from one copy of its state names all who may log in.
 shoal token rm ci
 refused 'ask an admin' name_of ci
-has 'works again: anna, boss, late, brief' shoal init --force-new-cluster
+has 'are valid again: anna, boss, late, brief' shoal init --force-new-cluster
 
 # An admin's open invitations end with it, and its removal says what stays.
 soon is boss name_of boss

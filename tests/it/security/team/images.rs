@@ -4,8 +4,8 @@ use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::harness::story::tell;
 use crate::harness::with_hosts;
 
-/// The script makes the registry answer here too. The address is one for documentation, and so not
-/// a private one.
+/// A second address at which the script makes the registry answer. It is in a range for
+/// documentation, and so does not count as private.
 const PUBLIC_REGISTRY: &str = "203.0.113.7:5000";
 
 mod ci {

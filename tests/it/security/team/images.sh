@@ -61,7 +61,7 @@ names() {
 
     dockerfile 'FROM postgres' 'RUN grep open /word'
     try -t child
-    refused 'builds only for a stack' dan build -t busybox try
+    refused 'may only build images for a stack' dan build -t busybox try
     refused '--role deployer --stack bank' dan build --stack bank try
     refused 'does not belong to stack `shop`' as dan docker build -t stack.invalid/shop/a -t stack.invalid/bank/postgres try
     as dan docker build -t stack.invalid/shop/by-docker try
@@ -118,13 +118,13 @@ options() {
     local flag
     for flag in --network={host,bank_default,container:x} --allow={network.host,security.insecure} --cgroup-parent=/ \
         --security-opt=seccomp=unconfined --ulimit=rtprio=99 --cache-to=localhost:5000/x; do
-        refused "a build for a stack can't have" try "$flag"
+        refused "a build for a stack can't use" try "$flag"
     done
     dockerfile 'FROM busybox' 'RUN --network=host true'
     refused 'not allowed' try
     dockerfile 'FROM busybox' 'RUN --security=insecure true'
     refused 'not allowed' try
-    has 'only an admin builds with BuildKit' as dan api '/build?version=2&stack=shop' -X POST
+    has 'only an admin can build with BuildKit' as dan api '/build?version=2&stack=shop' -X POST
 }
 
 # A malformed context is the client's fault.
@@ -218,9 +218,9 @@ network() {
         refused 'has no public address' try
     done
     refused 'has no public address' dan build --stack shop http://127.0.0.1:8080/index.html
-    refused 'does not clone' dan build --stack shop "http://$outside/app.git"
+    refused 'is not allowed to clone' dan build --stack shop "http://$outside/app.git"
     dockerfile 'FROM scratch' "ADD http://$outside/app.git /"
-    refused 'does not clone' try
+    refused 'is not allowed to clone' try
     for address in 169.254.169.254 "$neighbour"; do
         dockerfile 'FROM busybox' "RUN timeout 3 wget -O- http://$address/ && echo reached"
         shoal build try
@@ -242,7 +242,7 @@ registries() {
     dockerfile "FROM $PUBLIC/app:1" 'RUN true'
     refused 'pull access denied' try
     refused 'has no digest' run_as_dan own "$PUBLIC/app:1"
-    refused 'only if it could pull that' dan svc update -d --image "$pinned" shop_app
+    refused 'only if the stack itself can pull it' dan svc update -d --image "$pinned" shop_app
     dan svc update -d --env-add A=b shop_app
 
     dan "${login[@]}" "$PUBLIC"
@@ -251,7 +251,7 @@ registries() {
 
     dockerfile "FROM $PRIVATE/app:1" 'RUN true'
     refused 'has no public address' try
-    refused 'only if it could pull that' run_as_dan near "$PRIVATE/app@${pinned#*@}" --with-registry-auth
+    refused 'only if the stack itself can pull it' run_as_dan near "$PRIVATE/app@${pinned#*@}" --with-registry-auth
     refused 'has no public address' dan "${login[@]}" "$PRIVATE"
     shoal stack allow shop --image "$PRIVATE/*"
     dan "${login[@]}" "$PRIVATE"
@@ -317,7 +317,7 @@ other_builder() {
     refused 'shoal stack allow shop --image private' try --platform "linux/$narrow"
     shoal stack allow shop --image private
     has 'on node worker1' try --platform "linux/$narrow" -t allowed
-    refused "a build for a stack can't have" try --platform "linux/$narrow" --network host
+    refused "a build for a stack can't use" try --platform "linux/$narrow" --network host
     soon has 'by the node' shoal audit --user dan --outcome refused -n 1 --format '{{.Reason}}'
     lock_ends_build worker1 private --platform "linux/$narrow"
 }

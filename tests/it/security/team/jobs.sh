@@ -39,15 +39,15 @@ is '' find "$team/job" -type f
 # Good signatures, but not for this cluster, this repository or this event.
 refused 'issued for another audience' trade "$(signed $github "$push&audience=shoal:other")"
 refused '--claim repository_id=8 --claim event_name=push' trade "$(signed $github "$push&repository_id=8")"
-refused 'no user fits' trade "$(signed $github "$push&event_name=pull_request_target")"
-refused 'no user fits' trade "$(signed $github '')"
+refused 'no user matches' trade "$(signed $github "$push&event_name=pull_request_target")"
+refused 'no user matches' trade "$(signed $github '')"
 refused 'no provider for jobs' trade "$(signed $gitlab "$push")"
 refused 'no provider for jobs' trade "$(signed $github "$push&iss=https://127.0.0.1:9441")"
 add gitlab --type gitlab --issuer $gitlab
 refused 'does not publish' trade "$(signed $gitlab "$push&iss=$github")"
 has "$audience" shoal user add lab --provider gitlab --claim project_id=7 --claim ref=main --role viewer --stack shop
 lab='project_id=7&ref=main&pipeline_source=push'
-refused 'no user fits' trade "$(signed $gitlab "$lab&ref_type=tag")"
+refused 'no user matches' trade "$(signed $gitlab "$lab&ref_type=tag")"
 is lab with_session "$(trade "$(signed $gitlab "$lab&ref_type=branch")")" whoami --format '{{.Name}}'
 
 # Forged tokens. Those with unknown keys don't make the manager ask the provider each time, nor anybody else.
@@ -143,7 +143,7 @@ for number in {1..17}; do
     post device/begin '{}' --interface 127.6.6.6 >"hanging$number.out" 2>&1 &
     waiting+=($!)
 done
-( soon grep -q 'too many logins are under way' hanging{1..17}.out && has people api /shoal/v1/login/providers -m 3 ) && held_up=no || held_up=yes
+( soon grep -q 'too many logins are in progress' hanging{1..17}.out && has people api /shoal/v1/login/providers -m 3 ) && held_up=no || held_up=yes
 kill -CONT "${started[0]}"
 wait "${waiting[@]}"
 is no echo "$held_up"

@@ -93,7 +93,7 @@ soon_seconds=5 soon test -e log.ended -a -e terminal.ended
 streams "$follower" "$follower"
 host unplug "$follower"
 ended 15
-has 'out of touch' get "$follower" /_ping
+has 'lost contact with the leader' get "$follower" /_ping
 has 'lost its quorum' get "$follower" /_ping
 host plug "$follower"
 soon is OK get "$follower" /_ping

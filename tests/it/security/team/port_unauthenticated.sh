@@ -7,7 +7,7 @@ listeners() { remote ss -Hltn "sport = :$1" | wc -l; }
 has 'is closed' shoal access show
 is 0 listeners 7443
 refused 'the proxy uses 80' shoal access open --port 443
-refused 'services get the ports' shoal access open --port 30001
+refused 'are assigned to services' shoal access open --port 30001
 create web -p 8000:80 --replicas 0 busybox
 shoal svc update -d --route-add shop.test:80 web
 refused "service \`web\` publishes port 8000" shoal access open --port 8000

@@ -32,10 +32,10 @@ refused 'was not created with an expiry' deploy --expires 1h by-docker
 
 # It makes no backups, whoever asks for them.
 deploy --expires 3d pr-1 >told 2>&1
-has 'a preview makes no backups' cat told
+has 'is not backed up: previews have no backups' cat told
 has 'will be removed at' cat told
 is '<nil>' volume pr-1_data '{{printf "%v" .Policy.Backup}}'
-refused 'makes no backups' shoal volume backup pr-1_data --to "$PWD/other" --secret pr-1_password
+refused 'and previews have no backups' shoal volume backup pr-1_data --to "$PWD/other" --secret pr-1_password
 has 'will be removed at' deploy pr-1
 
 # Whoever looks sees that it is a preview, also after Docker's client has removed its services.
@@ -52,8 +52,8 @@ deploy pr-1
 
 # It takes no volume of the shop, by its file or by Docker's client.
 printf 'volumes:\n  data: {name: shop_data}\n' >named.yaml
-refused 'only volumes that it makes itself' deploy -c named.yaml --expires 1h pr-2
-refused 'only volumes that it makes itself' update --mount-add source=shop_data,target=/shop pr-1_db
+refused 'only volumes that it creates' deploy -c named.yaml --expires 1h pr-2
+refused 'only volumes that it creates' update --mount-add source=shop_data,target=/shop pr-1_db
 is_gone pr-2
 
 is 'pr-1_data shop_data' on_disk
@@ -81,7 +81,7 @@ is 1 lines shoal svc exec shop_db cat /data/rows
 
 # What has outlived one preview is not for the next one of that name to take.
 docker service rm report
-refused 'was there before the preview' deploy --expires 1h pr-3
+refused 'existed before the preview' deploy --expires 1h pr-3
 
 # Data that its node has found under the name stays, whatever is done to the volume afterwards.
 on worker1 docker volume create pr-6_data

@@ -27,11 +27,11 @@ shop_file 100 >compose.yaml
 seq -f 'user%g:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=' 9500 >many
 cp many users
 refused 'bytes of network state' dan stack deploy -c compose.yaml shop
-refused "can't be delivered" shoal stack deploy -c compose.yaml shop
+refused "too much to send" shoal stack deploy -c compose.yaml shop
 head -n 1 many >users
 dan stack deploy -c compose.yaml shop
 refused 'bytes of network state' dan secret update shop_users many
-refused "can't be delivered" shoal secret update shop_users many
+refused "too much to send" shoal secret update shop_users many
 refused '1001 tasks' as dan docker service scale -d shop_web=1001
 refused 'more than an hour to stop' dan svc update -d --stop-grace-period 9h shop_web
 
@@ -46,7 +46,7 @@ services:
 END
 has 'needs the role' as vera post /ui/stacks/shop-2 quadratic.json
 # The loader's ten seconds of CPU time can take minutes beside other tests.
-remote_seconds=280 has 'more memory or time' as dan post /ui/stacks/shop-2 quadratic.json
+remote_seconds=280 has 'memory or time limit' as dan post /ui/stacks/shop-2 quadratic.json
 as_edit >plain.json <<<'services: {idle: {image: busybox, deploy: {replicas: 0}}}'
 has '"Version":1' as dan post /ui/stacks/shop-2 plain.json
 python3 -c 'import json; print(json.dumps({"Services": [{}] * 50000}))' >empty.json
@@ -62,7 +62,7 @@ hold dan 45 'POST /shoal/v1/tasks/shop_web/tunnel'
 refused 'you have too many terminals' dan svc exec shop_web true
 shoal svc exec shop_web true
 hold vera 100 'GET /services/shop_web/logs?stdout=1&follow=1'
-soon has 'you have too many streams' as vera api '/services/shop_web/logs?stdout=1' -o -
+soon has 'you have too many log and event streams' as vera api '/services/shop_web/logs?stdout=1' -o -
 rm vera.log
 hold vera 30 'GET /shoal/v1/watch'
 has '128 streams open' as vera api /shoal/v1/watch
@@ -80,7 +80,7 @@ shop_file 1 >compose.yaml
 dan stack deploy -c compose.yaml shop >release.log 2>&1 &
 release=$!
 soon has network_stale flagged
-soon has 'does not apply changes of the network' cat release.log
+soon has 'is not applying network changes' cat release.log
 kill -0 "$release"
 kill -CONT "$netd"
 wait "$release"

@@ -39,7 +39,7 @@ open_port
 
 # A provider is added only if it can be used, and its secret is never shown.
 refused 'certificate' add_company
-refused "its issuer is \`$issuer\`" shoal access provider add company --issuer "$issuer/" --client-id shoal --ca provider-ca.pem
+refused "reports its issuer as \`$issuer\`" shoal access provider add company --issuer "$issuer/" --client-id shoal --ca provider-ca.pem
 refused 'https://' shoal access provider add company --issuer http://127.0.0.1:9441 --client-id shoal
 echo wrong >secret
 has "https://$port_address/" add_company --ca provider-ca.pem --client-secret-file secret
@@ -52,7 +52,7 @@ is "company people $issuer 1" shoal access provider ls --format '{{.Name}} {{.Ty
 lacks 'never shown' curl -fsS --unix-socket "$HOSTS/manager1/run/shoal.sock" http://shoal/shoal/v1/providers
 is '[{"Name":"company"}]' api /shoal/v1/login/providers
 is 401 status_of /shoal/v1/providers
-refused 'can choose them' shoal user add x --provider company --claim preferred_username=anna --role admin
+refused 'can set them' shoal user add x --provider company --claim preferred_username=anna --role admin
 shoal user add ops --provider company --claim groups=ops --role viewer --stack '*'
 shoal user add boss --provider company --claim email=boss@example.com --role admin
 

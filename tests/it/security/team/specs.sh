@@ -58,7 +58,7 @@ in_file '--bind /' 'volumes: ["/:/host"]'
 in_file 'driver options' 'volumes: ["root:/host"]' 'volumes: {root: {driver_opts: {type: none, o: bind, device: /}}}'
 in_file 'volume `bank_data` does not begin with' 'volumes: ["loot:/loot"]' 'volumes: {loot: {name: bank_data}}'
 in_file 'choose a subnet' 'networks: [office]' 'networks: {office: {ipam: {config: [{subnet: 10.60.0.0/24}]}}}'
-in_file 'no dot' 'networks: {fresh: {aliases: [api.example.org]}}' 'networks: {fresh: {}}'
+in_file 'without dots' 'networks: {fresh: {aliases: [api.example.org]}}' 'networks: {fresh: {}}'
 in_file 'CapabilityAdd' 'cap_add: [SYS_ADMIN]'
 in_file 'Shoal.Privileged' 'deploy: {labels: {shoal.privileged: "true"}}'
 in_file '--hostname bank.test' 'deploy: {labels: {shoal.routes: "bank.test:80"}}'
@@ -114,9 +114,9 @@ back_up() { shoal volume backup shop_data "$@"; }
 soon is completed state shop_web
 soon dan volume backup shop_data --before 'touch /photos/loot; true' --verify 'cat /photos/pet; true'
 shoal service update --no-resolve-image --mount-add "type=bind,source=$PWD/photos,target=/photos" shop_web
-refused 'a deployer has set its command `--before`' back_up
-refused 'a deployer has set its command `--before`' back_up --after true
-soon refused 'a deployer has set its command `--verify`' shoal volume verify shop_data
+refused 'its `--before` command was set by a deployer' back_up
+refused 'its `--before` command was set by a deployer' back_up --after true
+soon refused 'its `--verify` command was set by a deployer' shoal volume verify shop_data
 has 'touch /photos/loot' shoal volume inspect --cluster shop_data
 test ! -e photos/loot
 back_up --before 'touch /photos/meant' --after '' --verify ''
@@ -181,5 +181,5 @@ soon has 'touch /photos/loot' shoal volume inspect --cluster blog_data
 soon shoal volume backup blog_data
 echo "services: {web: {volumes: ['$PWD/photos:/photos']}}" >photos.yaml
 shoal stack deploy -c compose.yaml -c photos.yaml blog
-refused 'a deployer has set its command `--before`' shoal volume backup blog_data
+refused 'its `--before` command was set by a deployer' shoal volume backup blog_data
 test ! -e photos/loot

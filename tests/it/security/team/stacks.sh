@@ -51,7 +51,7 @@ refused "role \`admin\`" dan volume adopt shop_etc --from /etc --node manager1
 is shop_db row
 
 # An error does not name the other stack, and a label moves nothing.
-refused 'another stack has port 8081' dan svc update --publish-add 8081:80 shop_db
+refused 'another stack publishes port 8081' dan svc update --publish-add 8081:80 shop_db
 create guest --replicas 0 --network shop_default busybox true
 refused "in use by services \`<hidden>\`, \`shop_db\`" dan network rm shop_default
 docker service rm guest

@@ -30,8 +30,8 @@ good=$(volume shop_data '{{.LastBackup.Snapshot}}')
 
 # The keys reach no task, no preview and no other server.
 echo 'services: {db: {secrets: [backup]}}' >loot.yaml
-refused 'opens backups' thief stack deploy -c compose.yaml -c loot.yaml shop
-refused 'opens backups' thief svc update --secret-add shop_former shop_db
+refused 'holds backup keys' thief stack deploy -c compose.yaml -c loot.yaml shop
+refused 'holds backup keys' thief svc update --secret-add shop_former shop_db
 thief stack deploy --plan --expires 1h -c compose.yaml shop-pr
 refused 'permission denied' thief stack deploy --expires 1h -c compose.yaml -c loot.yaml shop-pr
 refused 'may not have backups' thief volume backup shop_data --to rest:http://127.0.0.1:9/

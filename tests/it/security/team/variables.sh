@@ -73,7 +73,7 @@ has 'new value of COLOUR, PASSWORD' dan stack diff; hides
 has Args dan svc diff web; hides
 
 # The image and what git has go back, and the password does not.
-has 'keep their present values of `PASSWORD`' dan rollback; hides
+has 'keep their current values of `PASSWORD`' dan rollback; hides
 is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
 has busybox:latest shoal svc inspect -f '{{json .Spec}}' shop_web; got_has COLOUR=red
 lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
@@ -82,11 +82,11 @@ lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
 echo 'services: {web: {volumes: ["${CONF:-./public.env}:/conf:ro"]}}' >bind.yaml
 echo KEY=other >.env.production
 dan env set CONF=/usr/share
-refused 'a deployer may have chosen `CONF`' shoal deploy -c compose.yaml -c bind.yaml
+refused 'a deployer may have set `CONF`' shoal deploy -c compose.yaml -c bind.yaml
 got_has 'may not read'
 for path in ./.env.production ./.git/config .; do
     dan env set CONF=$path
-    refused "CONF can't choose what is read" shoal deploy -c compose.yaml -c bind.yaml
+    refused "CONF must not determine what is read" shoal deploy -c compose.yaml -c bind.yaml
 done
 dan env set CONF=./compose.yaml
 has 'path ./compose.yaml' shoal deploy --plan -c compose.yaml -c bind.yaml
@@ -97,7 +97,7 @@ dan env rm COMPOSE_FILE
 ln -s ../owner link
 for path in .env.production link/.env; do
     dan env set CONF=$path
-    refused "CONF can't choose what is read" shoal deploy -c compose.yaml -c - <<<'services: {web: {env_file: "${CONF}"}}'
+    refused "CONF must not determine what is read" shoal deploy -c compose.yaml -c - <<<'services: {web: {env_file: "${CONF}"}}'
 done
 
 # The owner's files replace what is stored, and the environment wins without being stored.
@@ -121,11 +121,11 @@ END
 with() { shoal deploy -c compose.yaml -c - "${@:2}" <<<"services: {web: {$1}}"; }
 dan env set MODE=hush-one HOST=bank.test PORT=8099
 shoal deploy
-refused 'may have chosen `MODE`' with 'cap_add: [SYS_ADMIN]' --variables stored; hides
-MODE=own refused 'may have chosen `HOST`,' with 'x-routes: ["${HOST}:80"]'
-MODE=own refused 'may have chosen `PORT`,' with 'ports: ["${PORT}:80"]'
+refused 'may have set `MODE`' with 'cap_add: [SYS_ADMIN]' --variables stored; hides
+MODE=own refused 'may have set `HOST`,' with 'x-routes: ["${HOST}:80"]'
+MODE=own refused 'may have set `PORT`,' with 'ports: ["${PORT}:80"]'
 with 'ports: ["8099:80"]' --plan
-refused 'may have chosen' with 'environment: [PORT], ports: ["${PORT}:80"]'
+refused 'may have set' with 'environment: [PORT], ports: ["${PORT}:80"]'
 dan env set IMAGE="busybox@sha256:$(printf %064d 1)"
 refused 'no exception for image' shoal deploy --resolve-image never
 dan env set IMAGE=bank
@@ -133,7 +133,7 @@ refused 'no exception for image `bank`' with 'build: {dockerfile_inline: FROM bu
 lacks bank docker image ls
 dan env set IMAGE=busybox BACKUP=off
 echo 'volumes: {data: {x-backup: "${BACKUP}"}}' >backup.yaml
-refused '`BACKUP` would set its backups' with 'volumes: ["data:/data"]' -c backup.yaml
+refused '`BACKUP` would change its backup settings' with 'volumes: ["data:/data"]' -c backup.yaml
 dan env rm IMAGE HOST PORT BACKUP
 refused 'only an admin' dan env accept
 refused 'MODE=hush-one' shoal env accept <<<n
@@ -157,7 +157,7 @@ with 'cap_add: [SYS_ADMIN]'
 shoal deploy
 soon dan env set MODE=hush-two
 dan deploy
-refused 'may have chosen `MODE`' shoal rollback --to 2
+refused 'may have set `MODE`' shoal rollback --to 2
 
 # The client has read the variables when it opens the pipe. Only an admin's change then holds it up.
 overtaken_by() {
@@ -176,7 +176,7 @@ echo 'secrets: {script: {environment: SCRIPT}}' >>compose.yaml
 SCRIPT=good with 'secrets: [script]' --variables local
 rm .env
 dan env set SCRIPT=evil
-refused 'may have chosen `MODE`, `SCRIPT`' with 'secrets: [script], cap_add: [SYS_ADMIN]'
+refused 'may have set `MODE`, `SCRIPT`' with 'secrets: [script], cap_add: [SYS_ADMIN]'
 
 # A bad release is rolled back automatically, but not to a password that the database no longer has.
 in_project bank

@@ -104,8 +104,8 @@ impl Client {
         Some(watch)
     }
 
-    /// Records one stream of a watch until it ends, and keeps `position` as the reference tells
-    /// clients to.
+    /// Records one stream of a watch until it ends, and updates `position` as the API reference
+    /// instructs clients to.
     pub(super) async fn follow(&self, position: &mut Option<u64>) {
         let Some(mut watch) = self.watch(*position).await else { return };
         self.record(self.history.now(), Event::Connected);
@@ -138,7 +138,7 @@ impl Watch {
         }
     }
 
-    /// A line that was cut short does not count.
+    /// Reads the next line. A truncated line is ignored.
     async fn line(&mut self) -> Option<String> {
         let mut line = String::new();
         self.0.read_line(&mut line).await.ok()?;
@@ -146,7 +146,8 @@ impl Watch {
     }
 }
 
-/// With HTTP/1.0 the answer has no chunks, and ends with the connection.
+/// Sends a request as HTTP/1.0, so that the response is not chunked and ends when the connection
+/// closes.
 async fn send(stream: &mut UnixStream, request: &str, body: &str) -> Option<()> {
     let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
     let text = format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n{body}");

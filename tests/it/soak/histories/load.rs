@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The names of the registers. They are few, so that writers often meet.
+/// The names of the registers. There are few of them, so that writers often conflict.
 pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// A reader gives up early. It therefore keeps asking a leader that was cut off, after the others
-/// have elected a new one.
+/// A reader's timeout. It is short, so that the reader keeps querying a partitioned leader after
+/// the others have elected a new one.
 const READER_PATIENCE: Duration = Duration::from_millis(700);
 
 /// Clients that run until they are stopped.

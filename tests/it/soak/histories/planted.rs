@@ -83,8 +83,8 @@ mod long {
             expect_wrong(&history, test.dir(), "watch", "goes back");
             history.entries.lock().pop();
 
-            // A write through the manager that is cut off goes nowhere. That is correct, until its
-            // client calls it a success.
+            // A write through the partitioned manager has an unknown outcome. The history stays
+            // correct until the client records it as a success.
             assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
             read().await;
             let result = evaluate(&history, test.dir(), "unknown-write");

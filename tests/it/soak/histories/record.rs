@@ -1,4 +1,5 @@
-//! The history: what each client asked, what it was told, and when. `tests/porcupine` reads it.
+//! The history: each client's requests, their responses, and their times. `tests/porcupine` reads
+//! it.
 
 use parking_lot::Mutex;
 use serde::Serialize;

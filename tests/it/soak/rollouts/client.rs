@@ -1,6 +1,6 @@
 //! A client that keeps sending requests to the published port of the service.
 //!
-//! A fault may cost requests, so their failures only go into the timeline.
+//! Requests may legitimately fail during a fault, so failures are only recorded in the timeline.
 
 use super::timeline::Timeline;
 use crate::harness::inside;

@@ -53,8 +53,9 @@ fn victims_of(test: &TestCluster, fault: Fault, observer: &Observer<'_>) -> Vec<
     }
 }
 
-/// A real election takes time, so the death of the leader is also a short time without one. To the
-/// managers, a frozen daemon is a node that is cut off.
+/// Maps a fault to the disturbances that the invariants must allow for. An election takes time, so
+/// the leader's death is also a short leader outage. To the managers, a frozen daemon looks like a
+/// partition.
 const fn disturbances(fault: Fault) -> &'static [Disturbance] {
     match fault {
         Fault::LeaderDies => &[Disturbance::LeaderChange, Disturbance::LeaderOutage],
@@ -69,7 +70,8 @@ const fn disturbances(fault: Fault) -> &'static [Disturbance] {
 
 async fn inject(test: &mut TestCluster, name: &str, fault: Fault, observer: &Observer<'_>) {
     let kind = if let Fault::Worker(_, kind) = fault { kind } else { WorkerFault::KillDaemon };
-    // A daemon that is stopped announces its restart.
+    // A daemon that is stopped gracefully announces its restart, so its node counts as delayed and
+    // not as lost.
     let is_announced = kind == WorkerFault::StopDaemon;
     observer.set_contact(name, if is_announced { Contact::Delayed } else { Contact::Lost });
     let cluster = test.cluster_mut();

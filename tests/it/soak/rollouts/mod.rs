@@ -1,5 +1,5 @@
-//! `cargo xtask rollouts`: operations on a service meet faults on real hosts, and what runs is
-//! checked against the invariants of `shoal_guarantees`.
+//! `cargo xtask rollouts`: combines operations on a service with faults on real hosts, and checks
+//! the running programs against the invariants of `shoal_guarantees`.
 //!
 //! * `plan` draws a round from its seed, and `round` carries it out with `operations` and `faults`.
 //! * `programs` reads from /proc what runs, and `reports` reads from the managers what is wanted.
@@ -32,12 +32,12 @@ const ROUNDS_DEFAULT: u64 = 5;
 /// The results of the rounds so far.
 #[derive(Default)]
 struct Tally {
-    /// In how many rounds a guarantee was broken in a way that is known.
+    /// For each guarantee, the number of rounds that violated it in a known way.
     known: BTreeMap<Guarantee, u64>,
     failures: Vec<String>,
 }
 
-/// Each round has the seed after that of the previous one, so any round can be run alone.
+/// Runs the rounds with consecutive seeds, so that any round can be repeated alone.
 async fn run_rounds(test: &mut TestCluster, journal: &Journal, first_seed: u64, rounds: u64) {
     flow::import(test).await;
     let mut tally = Tally::default();

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 /// Far shorter than a program takes to start or to stop, so no phase is missed.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(50);
 const REPORT_PERIOD: Duration = Duration::from_millis(150);
-/// These leave a wide margin for unoptimised daemons on a busy machine.
+/// The time limits of the invariants, with a wide margin for unoptimised daemons on a busy machine.
 const LIMITS: Limits =
     Limits { reaction: Duration::from_secs(15), replacement: Duration::from_secs(25) };
 /// The default node timeout.
@@ -68,7 +68,7 @@ struct State {
     leaving: BTreeSet<String>,
     seen: Option<Observation>,
     disturbances: Vec<Disturbance>,
-    /// The changes of the leader that the injected faults can still account for.
+    /// How many more leader changes the injected faults can explain.
     elections_due: usize,
     /// The first violation of each guarantee.
     violations: Vec<Violation>,
@@ -143,8 +143,8 @@ impl<'a> Observer<'a> {
         self.state.lock().report.clone().unwrap()
     }
 
-    /// The latest observation, if all workers are connected and it would be a correct end.
-    /// Otherwise says what is still missing.
+    /// Returns the latest observation, if all workers are connected and it is a valid final state.
+    /// Otherwise the error describes what is still missing.
     pub(super) fn at_rest(&self) -> Result<Observation, String> {
         let state = self.state.lock();
         let seen = state.recovered()?;
@@ -224,8 +224,8 @@ impl State {
         self.report = Some(report);
     }
 
-    /// A busy machine can cost a leader its office, or make a node miss its heartbeats. Those are
-    /// faults of the round too.
+    /// Records the leader changes and missed heartbeats that a busy machine has caused. They count
+    /// as faults of the round too.
     fn note_unplanned_faults(&mut self, before: &Report, report: &Report, timeline: &Timeline) {
         let mut found = Vec::new();
         if before.leader != report.leader {

@@ -1,4 +1,4 @@
-//! The user, who repeats each command until some manager has accepted it.
+//! A simulated user, who repeats each command until some manager has accepted it.
 
 use super::client::PUBLISHED_PORT;
 use super::observer::Observer;
@@ -13,7 +13,7 @@ use shoal_guarantees::{Behavior, Disturbance, FailureAction, Mode, Order};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Twice as long as a version that crashes serves.
+/// The update's monitor window: twice the time that a crashing version serves before it crashes.
 const MONITOR: &str = "6s";
 /// Longest time for one attempt. `node rm --force` may wait 15 s for the node's tasks.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
@@ -158,8 +158,9 @@ impl User<'_> {
     }
 }
 
-/// Only its deadline ends an update to a version that never gets ready. Other updates get enough
-/// time to outlast a fault, and little enough to end within the round.
+/// Returns the update's deadline flag. An update to a version that never becomes ready ends only at
+/// its deadline, so that one is short. Other deadlines are long enough to outlast a fault, and
+/// short enough to end within the round.
 const fn deadline(behavior: Behavior) -> &'static str {
     match behavior {
         Behavior::NeverReady => "--update-deadline 5s",

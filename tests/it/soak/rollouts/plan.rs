@@ -1,4 +1,4 @@
-//! What happens in a round. The draws depend only on the seed, never on the cluster's state.
+//! The plan of a round. Its random choices depend only on the seed, never on the cluster's state.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -102,7 +102,8 @@ impl Dice {
         let replicas = self.pick(&[1, 1, 2, 2, 3]);
         Service {
             mode: if self.0.random_ratio(1, 5) { Mode::Global } else { Mode::Replicated(replicas) },
-            // Fencing and volumes turn start-first into stop-first, so it is drawn more often.
+            // Start-first is chosen more often, because fencing and volumes turn it into
+            // stop-first.
             order: self.pick(&[Order::StopFirst, Order::StartFirst, Order::StartFirst]),
             parallelism: self.pick(&[1, 1, 1, 2]),
             failure_action: self.pick(&[

@@ -1,4 +1,4 @@
-//! The programs that really run, from /proc alone. `flow release` shows its phase there.
+//! Finds the programs that really run, using only /proc, where `flow release` exposes its phase.
 
 use nix::sys::signal::Signal;
 use shoal_guarantees::{Behavior, Version};
@@ -23,7 +23,7 @@ pub(super) struct Program {
 pub(super) const IDENTITY_FLAGS: &str =
     "-e NODE={{.Node.ID}} -e TASK={{.Task.ID}} -e SLOT={{.Task.Slot}}";
 
-/// The programs on these hosts, each of which is a name and the parent of its control groups.
+/// Returns the programs that run on `hosts`. Each host is given as its name and its parent cgroup.
 ///
 /// All programs are found first, and only then is each checked to be alive. So those in the result
 /// did run at the same instant, however long the search takes.
@@ -84,7 +84,8 @@ fn read_phase(program: &mut Program) -> Option<()> {
     program.listens = listener.is_ok_and(|target| target.to_string_lossy().starts_with("socket:"));
     let status = std::fs::read_to_string(path(program.pid, "status")).ok()?;
     let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
-    // A process that exits loses its memory first, and its descriptors later.
+    // Detect an exit by the missing `VmSize`, because an exiting process loses its memory before
+    // its descriptors.
     field("VmSize:")?;
     let pending = u64::from_str_radix(field("ShdPnd:").unwrap().trim(), 16).unwrap();
     program.has_stop_signal = pending & (1 << (Signal::SIGTERM as i32 - 1)) != 0;
@@ -92,7 +93,7 @@ fn read_phase(program: &mut Program) -> Option<()> {
 }
 
 impl Program {
-    /// What it is doing, for a person.
+    /// Returns a human-readable description of the program's phase.
     pub(super) const fn activity(&self) -> &'static str {
         match (self.has_stop_signal, self.listens) {
             (true, _) => "has its stop signal",

@@ -1,4 +1,4 @@
-//! What the managers say: the spec, the state of the update, and their view of nodes and tasks.
+//! The managers' reports: the spec, the state of the update, and their view of nodes and tasks.
 //! None of it counts as proof that a program runs.
 
 use super::programs::version_in;
@@ -20,9 +20,9 @@ pub(super) struct Report {
     pub(super) mode: Mode,
     pub(super) version: Version,
     pub(super) rollout: Rollout,
-    /// The state of the update and its message, for a person.
+    /// The state of the update and its message, in human-readable form.
     pub(super) update: String,
-    /// By name, so that the invariants call `worker1` node 1.
+    /// The workers, sorted by name, so that `worker1` is node 1 in the invariants.
     pub(super) workers: Vec<Worker>,
     /// The ids of the tasks whose desired state is `running`.
     pub(super) wanted: BTreeSet<String>,
@@ -92,7 +92,7 @@ impl Report {
     }
 }
 
-/// Asks a manager.
+/// Sends a GET request to a manager, and returns the JSON response.
 pub(super) async fn get(socket: &Path, path: &str) -> Result<Value, String> {
     try_request(socket, &format!("GET {path}"), "", ANSWER_MAX).await
 }

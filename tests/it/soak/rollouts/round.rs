@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Longest time from the end of the faults until the service has converged. This covers a fence
 /// timeout, the deadline of an update, and a rollback.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
-/// A service has converged once it has been right, and has not changed, for this long.
+/// A service has converged once its state has been correct and unchanged for this long.
 const STEADY: Duration = Duration::from_secs(3);
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 

@@ -91,7 +91,7 @@ begin_move
 theirs exec shop-db-1 sh -c 'echo end >/pages/index'
 let_end
 if wait $!; then fail 'the move has left a written file behind'; fi
-has "here, in \`index\`." cat "$LAPTOP/log"
+has "pages\`, in \`index\`." cat "$LAPTOP/log"
 is 'true always' their_db
 cp -r "$server/pages" .
 

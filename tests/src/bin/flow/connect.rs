@@ -1,4 +1,4 @@
-//! Connection after connection, each of which asks who serves it.
+//! Opens connections one after the other, and asks on each which server answers.
 
 use crate::WHO;
 use crate::report::Report;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Longest wait for a connection or an answer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The kernel sends a SYN again after a second: a connection that took nearly as long lost one.
+/// A connection that takes this long has lost a SYN, which the kernel retransmits after one second.
 const SLOW: Duration = Duration::from_millis(900);
 
 /// One thread's observations.

@@ -1,5 +1,5 @@
-//! A web server with kept-alive connections. It dies at once on SIGTERM, so any request that is
-//! still in it fails.
+//! A web server with keep-alive connections. It exits at once on SIGTERM, so any request in flight
+//! fails.
 //!
 //! It answers with its host name and its client's address. `/slow` takes a while, and `/deny` has
 //! status 403.
@@ -17,8 +17,8 @@ extern "C" fn on_stop(_signal: libc::c_int) {
 }
 
 pub(crate) fn run(port: u16) -> Result<()> {
-    // SAFETY: the handler only exits. The first process of a container ignores a signal that has
-    // none.
+    // SAFETY: the handler only exits. It is needed because process 1 of a container ignores signals
+    // that have no handler.
     unsafe { libc::signal(libc::SIGTERM, on_stop as extern "C" fn(_) as libc::sighandler_t) };
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).context("failed to listen")?;
     for stream in listener.incoming().flatten() {

@@ -25,7 +25,8 @@ pub(crate) fn run(port: u16, dir: &Path) -> Result<()> {
         }
         Err(TryLockError::Error(error)) => return Err(error.into()),
     }
-    // No fsync: the hosts of a test share one kernel, which survives them.
+    // No fsync is needed, because the test hosts share one kernel, whose page cache survives their
+    // crashes.
     let mut record = |line: &str| {
         ledger.write_all(line.as_bytes())?;
         std::io::stdout().write_all(line.as_bytes())
@@ -36,7 +37,8 @@ pub(crate) fn run(port: u16, dir: &Path) -> Result<()> {
         let mut line = String::new();
         if BufReader::new(&client).read_line(&mut line).is_ok() && line.ends_with('\n') {
             record(&line)?;
-            // A client that has gone counts its write as unacknowledged.
+            // Ignore errors, because a client that has disconnected counts its write as
+            // unacknowledged.
             drop((&client).write_all(line.as_bytes()));
         }
     }

@@ -1,5 +1,5 @@
-//! Traffic that counts itself: the servers and clients of tests about networks, in one static
-//! program that runs in any container and in any network namespace.
+//! The servers and clients that generate and measure traffic in the network tests. They are one
+//! static program, which runs in any container and in any network namespace.
 //!
 //! ```text
 //! flow serve PORT                          echo and identity by TCP and UDP, until SIGTERM and the last flow's end
@@ -29,9 +29,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// First byte of a TCP connection that wants everything back.
+/// The first byte of a TCP connection that asks the server to echo everything.
 const ECHO: u8 = b'e';
-/// First byte of a TCP connection, and whole datagram, that asks who serves it.
+/// Asks the server to identify itself. Sent as the first byte of a TCP connection, or as a whole
+/// datagram.
 const WHO: u8 = b'w';
 
 fn main() -> ExitCode {
@@ -83,7 +84,7 @@ fn place(address: &str, port: &str) -> Result<SocketAddr> {
     Ok(SocketAddr::new(address, port.parse()?))
 }
 
-/// Becomes true at the end of standard input.
+/// Returns a flag that is set when standard input ends.
 fn until_input_ends() -> Arc<AtomicBool> {
     let ended = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&ended);

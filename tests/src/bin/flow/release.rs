@@ -1,4 +1,4 @@
-//! One version of a service, which needs time to start and to stop.
+//! Simulates one version of a service, which needs time to start and to stop.
 //!
 //! The variable `BEHAVIOR` is `Good`, `Crashes` or `NeverReady`. The program has no socket until it
 //! listens, and it never takes SIGTERM off its pending signals. So /proc shows what it is doing.
@@ -9,11 +9,11 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// From the start until the program listens.
+/// The time from the program's start until it listens.
 const START: Duration = Duration::from_secs(1);
-/// How long a version that crashes serves.
+/// How long a crashing version serves before it crashes.
 const LIFE: Duration = Duration::from_secs(3);
-/// From the stop signal to the exit.
+/// The time from the stop signal until the program exits.
 const STOP: Duration = Duration::from_secs(1);
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
@@ -31,7 +31,7 @@ pub(crate) fn run(port: u16) -> Result<()> {
     Ok(())
 }
 
-/// Waits for that time, or without a limit. Returns false as soon as the stop signal has come.
+/// Waits for `time`, or forever if it is `None`. Returns false as soon as the stop signal arrives.
 fn runs_for(time: Option<Duration>) -> bool {
     let start = Instant::now();
     while !is_stop_signal_pending() {
@@ -43,7 +43,7 @@ fn runs_for(time: Option<Duration>) -> bool {
     false
 }
 
-/// Threads that start later inherit the mask.
+/// Blocks SIGTERM. Threads that start later inherit the signal mask.
 fn block_stop_signal() {
     // SAFETY: all zeros are an empty set, and the pointers are valid or may be null.
     unsafe {

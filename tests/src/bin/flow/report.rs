@@ -1,9 +1,10 @@
-//! A client's observations, as JSON of one level and a half: numbers, and counts by name.
+//! A client's observations, as a JSON object whose values are numbers, strings, or maps of counts
+//! by name.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A report in the making.
+/// A builder for a JSON report.
 #[derive(Default)]
 pub(crate) struct Report(Vec<String>);
 
@@ -42,7 +43,7 @@ fn quoted(text: &str) -> String {
     format!("\"{escaped}\"")
 }
 
-/// The longest time without news.
+/// Tracks the longest interval in which nothing was received.
 pub(crate) struct Silence {
     last: Instant,
     longest: Duration,
@@ -53,7 +54,7 @@ impl Silence {
         Self { last: Instant::now(), longest: Duration::ZERO }
     }
 
-    /// Something was heard.
+    /// Records that something was received, which ends the current interval.
     pub(crate) fn broken(&mut self) {
         let now = Instant::now();
         self.longest = self.longest.max(now - self.last);

@@ -1,8 +1,8 @@
 //! The server.
 //!
-//! After SIGTERM it keeps accepting connections, but reports that it is stopping, so that a client
-//! sees that it was sent to a server that is going away; it ends with the last connection that
-//! echoes.
+//! After SIGTERM the server keeps accepting connections, but reports that it is stopping, so that a
+//! client can tell that it was sent to a terminating server. It exits when its last echo connection
+//! closes.
 
 use crate::{ECHO, WHO};
 use anyhow::{Context as _, Result};
@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// SIGTERM has come.
 pub(crate) static STOPPING: AtomicBool = AtomicBool::new(false);
-/// Connections that echo.
+/// The number of open echo connections.
 static FLOWS: AtomicUsize = AtomicUsize::new(0);
 
-/// How often it is looked whether the server may end.
+/// How often the server checks whether it may exit.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
-/// A stopping server stays at least this long, so that a connection that is sent to it late is
-/// seen.
+/// A stopping server keeps running at least this long, so that connections that are routed to it
+/// too late are detected.
 const STAY_MIN: Duration = Duration::from_millis(300);
 
 extern "C" fn on_stop(_signal: libc::c_int) {

@@ -1,4 +1,5 @@
-//! One long connection with consecutive numbers, which the other end gives back.
+//! A client that sends consecutive numbers on one long-lived TCP connection, and checks the
+//! server's echo.
 
 use crate::ECHO;
 use crate::report::{Report, Silence};
@@ -19,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 #[derive(Default)]
 struct Received {
     numbers: u64,
-    /// Where the numbers first were not those that were sent.
+    /// The first position at which the received numbers differed from those sent.
     wrong_at: Option<u64>,
     longest_silence_ms: u128,
     error: String,
@@ -28,7 +29,8 @@ struct Received {
 pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     let mut stream = TcpStream::connect_timeout(&to, WAIT_MAX).context("failed to connect")?;
     stream.set_nodelay(true)?;
-    // A read or write that has begun keeps its timeout, so a black hole would hang the report.
+    // Set timeouts up front, because a blocked read or write is not affected by a later change.
+    // Otherwise dropped packets would hang the report.
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.set_write_timeout(Some(WAIT_MAX))?;
     stream.write_all(&[ECHO])?;
@@ -46,7 +48,7 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
         sent += BURST;
         std::thread::sleep(PERIOD);
     }
-    // From here on the other end gives back the rest, and closes too.
+    // Close the sending direction. The server then echoes the remaining numbers, and closes too.
     if let Err(error) = stream.shutdown(Shutdown::Write) {
         send_error = format!("{send_error} {error}");
     }

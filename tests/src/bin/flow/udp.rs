@@ -1,4 +1,4 @@
-//! Numbered datagrams, which the other end gives back.
+//! A client that sends numbered datagrams, and checks the server's echo.
 
 use crate::report::{Report, Silence};
 use anyhow::{Context as _, Result};
@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 /// Pause between datagrams.
 const PERIOD: Duration = Duration::from_millis(5);
-/// How long answers are waited for after the last one was sent.
+/// How long the client waits for replies after it has sent its last datagram.
 const LINGER: Duration = Duration::from_secs(2);
-/// How long the reader waits before it looks whether it should end.
+/// How often the reader checks whether it should stop.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
-/// Long enough that a datagram is not taken as a query for the server's identity.
+/// The size of a datagram. It is long enough not to be mistaken for a query for the server's
+/// identity.
 const BYTES: usize = 64;
 
 /// The replies received.
@@ -86,7 +87,8 @@ fn listen(socket: &UdpSocket, done: &AtomicBool) -> Received {
                 silence.broken();
                 let number: [u8; 8] = std::array::from_fn(|place| buffer[place]);
                 let number = usize::try_from(u64::from_le_bytes(number)).unwrap_or(usize::MAX);
-                // A number that was never sent is an error, and must not cost memory.
+                // Count a number that was never sent as an error, instead of growing the table up
+                // to it.
                 if number > replies.times.len() + 1_000_000 {
                     replies.errors += 1;
                     continue;

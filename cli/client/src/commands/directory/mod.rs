@@ -1,5 +1,5 @@
-//! What the project in the working directory means for a command: its stack, its cluster, and short
-//! names. See docs/reference/projects.md.
+//! Applies the project in the working directory to a command. The project supplies the default
+//! stack, the cluster, and short names. See docs/reference/projects.md.
 //!
 //! `relation` classifies the commands, `target` chooses among the file's targets and the user's
 //! contexts, and `names` expands short names of services and volumes. The commands themselves get
@@ -80,7 +80,7 @@ pub(crate) fn enter(Cli { flags, command, .. }: &mut Cli) -> Result<Directory> {
             eprintln!("On cluster {name}, from this directory's project")
         }
         (Relation::Stays, Some(name)) => eprintln!(
-            "This command goes to your current context, {current}. For this directory's cluster, \
+            "This command uses your current context, {current}. To use this directory's cluster, \
              add --context {name}"
         ),
         _ => {}
@@ -104,7 +104,7 @@ impl Directory {
         })
     }
 
-    /// The full name of the service that the user calls `name`, if there is one.
+    /// Returns the full name of the service that `name` refers to, if that service exists.
     pub(super) async fn service(&self, cluster: &Client, name: &str) -> Result<Option<String>> {
         let known = names::of_services(cluster).await?;
         if known.contains(name) {
@@ -118,7 +118,8 @@ impl Directory {
             .filter(|it| known.contains(it)))
     }
 
-    /// After `shoal VERB NAME` has failed: points to `svc` if that is a service of the project.
+    /// Suggests `shoal svc VERB NAME` if `name` is a service of the project. Called after `shoal
+    /// VERB NAME` has failed.
     pub(super) async fn suggest_service(&self, machine: &Client, verb: &str, name: &str) {
         let (Ok(_), Ok(cluster)) = (&self.stack, self.cluster(machine)) else { return };
         if let Ok(Some(_)) = cluster.attending(self.service(&cluster, name)).await {
@@ -208,7 +209,8 @@ impl Directory {
         Ok(())
     }
 
-    /// `Stack shop on cluster live (ssh://root@server1), target production, from compose.yaml`
+    /// Describes where the command is sent, for example `Stack shop on cluster live
+    /// (ssh://root@server1), target production, from compose.yaml`.
     fn destination(&self, flags: &GlobalFlags, command: &mut Command) -> Result<String> {
         let name = connection::current_context(flags);
         let host = connection::endpoint(flags, &name)?.host;

@@ -12,7 +12,8 @@ use shoal_wire::docker::service::Service;
 use shoal_wire::v1::volume::LIST;
 use std::collections::BTreeSet;
 
-/// What may follow a name in one word, as in `web.2`, `web=3`, `web:/etc` and `data@node`.
+/// The separators that may follow a name within one argument, as in `web.2`, `web=3`, `web:/etc`
+/// and `data@node`.
 const AFTER_SERVICE: &[char] = &['.', '=', ':'];
 const AFTER_VOLUME: &[char] = &['@'];
 
@@ -76,8 +77,8 @@ pub(super) async fn complete(
         }
         if destroys {
             return Err(CliError::Refused(format!(
-                "a command that removes or replaces something needs its full name: write \
-                 `{prefix}{word}`"
+                "a command that removes or replaces an object requires the object's full name: \
+                 use `{prefix}{word}`"
             )));
         }
         word.insert_str(0, &prefix);
@@ -85,7 +86,8 @@ pub(super) async fn complete(
     Ok(())
 }
 
-/// In `stack diff 3 4` the first number is a version too, unless a stack has that name.
+/// Treats a numeric stack argument as a version of the project's stack, as in `stack diff 3 4`,
+/// unless a stack has that number as its name.
 async fn shift_versions(client: &Client, own: &str, command: &mut StackCommand) -> Result<()> {
     let (stack, first, second) = match command {
         StackCommand::Diff { stack, from, to, .. } if to.is_none() => (stack, from, Some(to)),
@@ -166,8 +168,8 @@ fn services(command: &mut ServiceCommand) -> Vec<&mut String> {
     }
 }
 
-/// With `--from`, a name refers to a volume in that repository, which the cluster knows nothing
-/// about.
+/// Returns the command's volume name arguments. Names used with `--from` are left out, because they
+/// refer to volumes in that repository, not in the cluster.
 fn volumes(command: &mut VolumeCommand) -> Vec<&mut String> {
     use VolumeCommand as On;
     match command {

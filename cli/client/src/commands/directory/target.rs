@@ -1,4 +1,4 @@
-//! Chooses one of the file's targets, and the user's context for it.
+//! Selects one of the Compose file's targets, and the user's context for that target.
 
 use crate::connection::context;
 use crate::destination::Destination;
@@ -40,7 +40,7 @@ impl From<&Unknown> for CliError {
     }
 }
 
-/// Where a command goes.
+/// The stack, cluster and target that are selected for a command.
 pub(super) struct Choice<'a> {
     pub(super) stack: Result<String, Unknown>,
     /// The target that selects the cluster.
@@ -50,7 +50,8 @@ pub(super) struct Choice<'a> {
     pub(super) target: Option<&'a Target>,
 }
 
-/// `wanted` and `stack` are what the user has named.
+/// Selects the stack, cluster and target. `wanted` and `stack` are the target and the stack that
+/// the user has named, if any.
 pub(super) fn choose<'a>(
     heading: &'a Heading,
     wanted: Option<&str>,
@@ -127,7 +128,8 @@ fn is_at(address: &str, cluster: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The stack, the cluster and the target. `?` is open, and `-` is none.
+    /// Returns the selected stack, cluster and target as text. `?` means undetermined, and `-`
+    /// means no target.
     fn chosen(default: &str, wanted: Option<&str>, stack: Option<&str>) -> String {
         let target = |name: &str, cluster: &str, stack: Option<&str>| Target {
             name: name.to_owned(),

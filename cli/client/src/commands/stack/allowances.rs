@@ -59,7 +59,8 @@ async fn send(client: &Client, change: &AllowanceChange) -> Result<()> {
     }
     let mut all = match client.v1(&ALLOWANCES, &[]).send().await {
         Ok(all) => all,
-        // The change is made, so the command has succeeded.
+        // The change has already been applied, so a failure to list the exceptions is only a
+        // warning.
         Err(error) => {
             warn(format!(
                 "the change is made, but the current exceptions could not be read: {error}"
@@ -69,7 +70,10 @@ async fn send(client: &Client, change: &AllowanceChange) -> Result<()> {
     };
     all.retain(|one| covers(one, &change.stacks));
     if all.is_empty() {
-        return print(&format!("{}: nothing beyond what every deployer may set\n", change.stacks));
+        return print(&format!(
+            "{}: no exceptions; only the settings that every deployer may use are allowed\n",
+            change.stacks
+        ));
     }
     show(&all, None)
 }

@@ -7,7 +7,8 @@ use shoal_compose::{Blank, BlankPlace, Stack};
 use shoal_wire::docker::service::{Service, ServiceSpec};
 use shoal_wire::v1::variables::{COMPARE_SECRETS, SecretFingerprints};
 
-/// `present` are the services of the cluster. The error names no value.
+/// Fails if an unset variable would erase a value of a running service. `present` lists the
+/// cluster's services. The error never contains a value.
 pub(super) async fn check(
     client: &Client,
     stack: &Stack,

@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 const SIGN_OF_LIFE_PERIOD: Duration = Duration::from_secs(30);
 const LINE_CHARS_MAX: usize = 200;
 
-/// One build, for all services that want its result.
+/// A pending build, shared by all services that use its image.
 pub(super) struct DueBuild {
     /// Where the first service that uses this build is declared.
     place: String,
@@ -172,7 +172,7 @@ pub(super) fn stamps(due: &[DueBuild], loaded: &Loaded, services: &[Service]) ->
     stamps
 }
 
-/// What the leader needs to choose the platforms of a build.
+/// Returns the information that the leader needs to choose a build's platforms.
 fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
     let users =
         services.iter().filter(|service| due.images.iter().any(|image| image == service.image()));
@@ -196,7 +196,7 @@ fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
     WantedBuild { platforms, services, may_move: true, measured_as: args.measured_as }
 }
 
-/// The platforms that the builds give the services' images, where the plan names any.
+/// Returns the platforms of each service image, for the builds whose plans specify platforms.
 pub(super) fn platforms(due: &[DueBuild]) -> BTreeMap<String, Vec<Platform>> {
     let mut all = BTreeMap::new();
     for build in due.iter().filter(|build| !build.plan.parts.is_empty()) {
@@ -239,7 +239,7 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
         let parts = due.plan.parts.iter().map(|part| match (&part.node, &part.lack) {
             (Some(node), _) => format!("  {}: on node {}\n", part.platform, node.name),
             (None, Some(lack)) => format!(
-                "  {}: on this manager, where a RUN needs an emulator: {lack}\n",
+                "  {}: on this manager, where RUN instructions need an emulator: {lack}\n",
                 part.platform
             ),
             (None, None) => format!("  {}: on this manager\n", part.platform),
@@ -271,7 +271,7 @@ pub(super) async fn warn_of_missing_images(client: &Client, due: &[DueBuild]) {
     future::join_all(checks).await.into_iter().flatten().for_each(warn);
 }
 
-/// Runs the builds, and returns the ends of their logs. `present` has the services of the cluster.
+/// Runs the builds, and returns the tails of their logs. `present` lists the cluster's services.
 pub(super) async fn run(
     client: &Client,
     args: &DeployArgs,
@@ -298,7 +298,7 @@ pub(super) async fn run(
     Ok(logs)
 }
 
-/// Runs one build as `plan` says, and returns the end of its log.
+/// Runs one build according to `plan`, and returns the tail of its log.
 async fn run_one(
     client: &Client,
     args: &DeployArgs,
@@ -336,25 +336,30 @@ async fn run_one(
         let took = watcher.start.elapsed();
         let log = watcher.end();
         ids.push(outcome.map_err(|error| {
-                if !is_verbose {
-                    eprint!("{}", masking::foreign(&log.whole()));
-                }
-                let mut why = log.masked(&part.explain(error).text().unwrap_or_default());
-                if parts.list.len() > 1 {
-                    why += &format!(
-                        "\nThis was the build{title}. To keep a service on one kind of node, give it a `platform`."
-                    );
-                }
-                let lacks_git = sources.filter.as_ref().is_some_and(|filter| filter.omits_git);
-                if lacks_git && log.whole().contains("git") {
-                    why += "\nIf the build needs `.git`, add the line `!.git` to .dockerignore.";
-                }
-                if let Some(path) = sources.private.iter().find(|it| log.whole().contains(&*it.to_string_lossy())) {
-                    let path = path.display();
-                    why += &format!("\nIf the build needs `{path}`, add the line `!{path}` to .dockerignore.");
-                }
-                failed(place, &names, &why)
-            })?);
+            if !is_verbose {
+                eprint!("{}", masking::foreign(&log.whole()));
+            }
+            let mut why = log.masked(&part.explain(error).text().unwrap_or_default());
+            if parts.list.len() > 1 {
+                why += &format!(
+                    "\nThe error occurred in the build{title}. To restrict a service to one \
+                         platform, set its `platform`."
+                );
+            }
+            let lacks_git = sources.filter.as_ref().is_some_and(|filter| filter.omits_git);
+            if lacks_git && log.whole().contains("git") {
+                why += "\nIf the build needs `.git`, add the line `!.git` to .dockerignore.";
+            }
+            if let Some(path) =
+                sources.private.iter().find(|it| log.whole().contains(&*it.to_string_lossy()))
+            {
+                let path = path.display();
+                why += &format!(
+                    "\nIf the build needs `{path}`, add the line `!{path}` to .dockerignore."
+                );
+            }
+            failed(place, &names, &why)
+        })?);
         let without = match sources.private.as_slice() {
             [] => String::new(),
             paths => format!(", without {}", exposure::listed(paths)),
@@ -369,7 +374,8 @@ async fn run_one(
     Ok(logs)
 }
 
-/// Shows the time of a build while its steps print nothing.
+/// Refreshes the display periodically, so that the build's elapsed time advances even while its
+/// steps print nothing.
 async fn keep_showing(watcher: &Mutex<Watcher>) -> Infallible {
     let mut ticks = tokio::time::interval(Duration::from_millis(500));
     loop {
@@ -438,7 +444,8 @@ impl Watcher {
                 self.running.insert(*number, printable(&title, LINE_CHARS_MAX));
             }
             Some((number, StepEvent::Finished)) => drop(self.running.remove(number)),
-            // Neither the log nor the board is shown, and nothing else would explain the silence.
+            // Print why the step is waiting. Neither the log nor the live display is shown in this
+            // mode, so the build would otherwise look stuck.
             Some((_, StepEvent::Waiting(_))) if self.sign_at.is_some() => {
                 eprintln!("{}", self.last_line)
             }

@@ -10,7 +10,7 @@ use std::path::Path;
 /// an amend.
 const LOG: [&str; 4] = ["log", "--no-show-signature", "--format=%H %at %ae", "--max-count=100000"];
 
-/// The warning for a deployment from `directory` that would undo the release that runs.
+/// Returns a warning if deploying from `directory` would undo the running release.
 pub(super) fn warning(directory: &Path, versions: &[StackVersion]) -> Option<String> {
     let running =
         versions.iter().rfind(|it| !it.rolled_back && it.state != DeploymentState::Failed)?;
@@ -21,7 +21,7 @@ pub(super) fn warning(directory: &Path, versions: &[StackVersion]) -> Option<Str
     let text =
         |arguments: &[&str]| String::from_utf8_lossy(&git(directory, arguments)).into_owned();
     let own = text(&LOG);
-    // A shallow clone, as in CI, lacks nearly all commits.
+    // Don't warn in a shallow clone, such as in CI, because it lacks nearly all commits anyway.
     let is_lacking = !own.is_empty()
         && !has_commit(&own, &release.commit, || {
             text(&[&LOG[..], &["--reflog", "--all"]].concat())
@@ -30,8 +30,8 @@ pub(super) fn warning(directory: &Path, versions: &[StackVersion]) -> Option<Str
     is_lacking.then(|| {
         let author = running.author.as_ref().map(|name| format!(", deployed by {name}"));
         format!(
-            "this checkout lacks the commit of {}{}, so deploying it undoes that release. To keep \
-             it, merge that commit first",
+            "this checkout does not contain the commit of {}{}, so deploying would undo that \
+             release. To keep the release, merge that commit first",
             release::title(running.version, &release),
             author.unwrap_or_default()
         )

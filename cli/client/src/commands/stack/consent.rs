@@ -44,7 +44,9 @@ pub(super) fn accept(losses: &[Loss], stack: &Stack, args: &DeployArgs) -> Resul
         return Ok(());
     }
     let for_route = match has_typo {
-        true => "Correct the key that has no effect, or remove it: --prune does not override that.",
+        true => {
+            "Correct or remove the key that has no effect; --prune does not override this check."
+        }
         false => "To remove the route, add --prune.",
     };
     let for_data =

@@ -35,8 +35,8 @@ pub(super) async fn abort(client: &Client, args: &DecisionArgs) -> Result<()> {
     until_interrupted(waiting, &format!("stack wait {stack}")).await
 }
 
-/// An abort has succeeded when its deployment has ended, and no service is left between two
-/// versions.
+/// Checks the progress of an abort. It has succeeded once its deployment has ended, and no service
+/// is left between two versions.
 fn look(args: &DecisionArgs, status: &StackStatus) -> Result<Look<()>> {
     let stack = &args.stack;
     let Some(current) = status.versions.last().filter(|version| version.rolled_back) else {

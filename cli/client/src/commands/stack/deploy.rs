@@ -106,7 +106,8 @@ async fn carry_out(
     BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.warnings))
         .into_iter()
         .for_each(warn);
-    // These are the same for every release.
+    // The build notes are the same for every release, so print them only for a plan, with
+    // `--verbose`, or in the first deployment.
     if options.plan || args.verbose || (versions.is_empty() && !args.wait.quiet) {
         let notes = BTreeSet::from_iter(due.iter().flat_map(|due| &due.sources.notes));
         notes.into_iter().for_each(|note| eprintln!("{note}"));
@@ -136,7 +137,8 @@ async fn carry_out(
         }
         (outcome, _) => outcome?,
     }
-    // Only a plan has losses that are not accepted.
+    // Check for destructive changes that the user has not confirmed. Only a plan can still have any
+    // at this point.
     consent::accept(&losses, &loaded.stack, args)?;
     summary::show(client, &name, &outcome, &routes, &args.wait).await
 }
@@ -180,8 +182,8 @@ async fn keep_images(
         let stays = |kept: &Kept<'_>| kept.running.iter().all(|spec| same.contains(&spec.name));
         for kept in kept.iter().filter(|kept| kept.is_anothers() && !args.wait.quiet) {
             let next = match stays(kept) {
-                true => "`shoal stack history` says who",
-                false => "you change its services, so it is built again from your files",
+                true => "see `shoal stack history` for who built it",
+                false => "this deployment changes its services, so it is rebuilt from your files",
             };
             eprintln!(
                 "The running image of {} was built by a deployer; {next}",
@@ -196,13 +198,14 @@ async fn keep_images(
     let names = Vec::from_iter(kept.iter().flat_map(|kept| kept.build.images.clone()));
     if !names.is_empty() && !args.wait.quiet {
         let titles = Vec::from_iter(kept.iter().map(|kept| kept.build.title())).join(", ");
-        eprintln!("The sources of {titles} have not changed; --build builds anyway");
+        eprintln!("The sources of {titles} have not changed; use --build to build anyway");
     }
     due.retain(|build| !build.images.iter().any(|image| names.contains(image)));
     Ok(stamps)
 }
 
-/// The services that the leader would leave as they are, if no image were new.
+/// Returns the services that the deployment would leave unchanged if no image were new, according
+/// to a plan from the leader.
 async fn unchanged(
     client: &Client,
     mut stack: Stack,
@@ -218,7 +221,7 @@ async fn unchanged(
     Ok(send(client, &name, plan).await?.unchanged)
 }
 
-/// A version that the leader does not have yet.
+/// A stack version that has not been submitted to the leader yet.
 struct Draft<'a> {
     args: &'a DeployArgs,
     loaded: &'a Loaded,
@@ -284,7 +287,8 @@ impl Draft<'_> {
     async fn build(&self, client: &Client, due: &[DueBuild]) -> Result<DeployRequest> {
         let args = self.args;
         let options = self.options.clone();
-        // A plan runs nothing that an untrusted repository can configure, and so no `git status`.
+        // Skip `git status` for a plan, because a plan must not run anything that an untrusted
+        // repository can configure.
         let (mut release, build_log): (wire::Release, _) = if options.plan {
             print(&builds::plan(due))?;
             builds::warn_of_missing_images(client, due).await;
@@ -342,7 +346,8 @@ async fn kept_versions(client: &Client, stack: &str) -> Result<Vec<StackVersion>
     }
 }
 
-/// An older manager refuses the fields that it does not know, so it gets a version without them.
+/// Sends the deployment request. If an older manager rejects it, retries without the fields that
+/// this manager does not know.
 async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result<Deployed> {
     let answer = client.v1(&DEPLOY, &[name]).body(&request).send().await;
     let is_refused =
@@ -362,7 +367,8 @@ async fn send(client: &Client, name: &str, mut request: DeployRequest) -> Result
     client.v1(&DEPLOY, &[name]).body(&request).send().await
 }
 
-/// Does what `x-promote-after` would do on each service that may get a canary.
+/// Applies `--promote-after` to each service that may get a canary. It has the same effect as
+/// `x-promote-after`.
 fn set_promotion(stack: &mut Stack, text: &str) -> Result<()> {
     let after_ms =
         parse::duration("--promote-after", text)?.unsigned_abs().div_ceil(1_000_000).max(1);
@@ -379,7 +385,8 @@ fn set_promotion(stack: &mut Stack, text: &str) -> Result<()> {
 pub(super) fn check_prune(stack: &Stack, options: &DeployOptions) -> Result<()> {
     if options.prune && stack.services.is_empty() && stack.disabled.is_empty() {
         return Err(CliError::Refused(format!(
-            "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",
+            "the Compose files define no services, so --prune would remove every service: to do \
+             that, use `shoal stack rm {}`",
             stack.name
         )));
     }

@@ -16,8 +16,8 @@ const OVERRIDE_NAMES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-/// The files of `COMPOSE_FILE`. Without it, the nearest Compose file in `dir` or above it, and the
-/// override beside that.
+/// Returns the files that `COMPOSE_FILE` lists. If it is unset, returns the nearest Compose file in
+/// `dir` or its parents, and the override file next to it.
 pub(super) fn files(dir: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<PathBuf>> {
     let variable =
         |name: &str| variables.get(name).map(String::as_str).filter(|text| !text.is_empty());

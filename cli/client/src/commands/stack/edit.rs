@@ -93,13 +93,14 @@ async fn stored_warnings(
     Some(stack.warnings.iter().map(|it| without_place(it).to_owned()).collect())
 }
 
-/// An edit moves lines, so warnings are compared without their `FILE:LINE`.
+/// Strips the `FILE:LINE` from a warning, so that warnings still compare equal after an edit has
+/// moved lines.
 fn without_place(warning: &str) -> &str {
     warning.split_once(": ").map_or(warning, |(_place, text)| text)
 }
 
-/// `stack deploy` leaves out a secret that no service uses and whose file is missing, so the
-/// cluster has no data to keep.
+/// Removes the secrets and configs that no service uses and that the cluster does not store. `stack
+/// deploy` skips an unused secret whose file is missing, so the cluster has no data to keep for it.
 async fn leave_out_unwritten(client: &Client, stack: &mut Stack) -> Result<()> {
     let mut wanted = BTreeSet::new();
     for kind in ["secrets", "configs"] {

@@ -23,7 +23,7 @@ use std::path::Path;
 /// of its images.
 const RECORDED_MAX: usize = 16;
 
-/// The hashes that record the env files which these builds get.
+/// Returns the hashes that record which env files these builds receive.
 pub(super) fn stamps(due: &[DueBuild]) -> BTreeSet<String> {
     let sent = due.iter().flat_map(|build| &build.sources.env_files.sent).take(RECORDED_MAX);
     let has_record = (!due.is_empty()).then(|| stamp(Path::new("")));
@@ -57,8 +57,8 @@ pub(super) fn confirm(
             names.join(", ")
         );
         let advice = format!(
-            "If the build reads it, add the line `!{first}` to .dockerignore, and otherwise the line \
-             `{first}`."
+            "If the build needs the file, add the line `!{first}` to .dockerignore. Otherwise add \
+             the line `{first}`."
         );
         if args.wait.plan {
             warn(format!("{text}. {advice}"));

@@ -19,9 +19,9 @@ use shoal_wire::v1::from_docker::{
 };
 use shoal_wire::v1::stack::{DEPLOY, DeployRequest};
 
-const LACKS_DATA: &str = "the stack would start without data that exists:";
+const LACKS_DATA: &str = "the stack would start without this existing data:";
 
-/// What the user has said about the backups of new volumes.
+/// The user's decision about restoring new volumes from existing backups.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum BackupAnswer {
     Open,
@@ -61,14 +61,15 @@ impl BackupAnswer {
         if !can_ask(args) {
             let both = if on_nodes.is_empty() { "" } else { " --ignore-existing-data" };
             return Err(CliError::Refused(format!(
-                "{text}\nNothing was changed. To restore the backups, add --restore[=SNAPSHOT]\
-                 {both}.\nTo begin empty, which leaves the backups as they are, add \
-                 --ignore-existing-data."
+                "{text}\nNothing was changed. To restore the backups, add \
+                 --restore[=SNAPSHOT]{both}.\nTo start with empty volumes and leave the backups \
+                 unchanged, add --ignore-existing-data."
             )));
         }
         warn(text);
         eprint!(
-            "Enter `restore`, `restore SNAPSHOT`, `empty` to begin empty, or nothing to stop: "
+            "Enter `restore`, `restore SNAPSHOT`, `empty` to start with empty volumes, or nothing \
+             to cancel: "
         );
         let mut line = String::new();
         std::io::stdin().read_line(&mut line).map_err(CliError::io("read from standard input"))?;
@@ -116,7 +117,8 @@ pub(super) async fn ask_early(
 ) -> Result<BackupAnswer> {
     let answer = args.restore.clone().map_or(BackupAnswer::Open, BackupAnswer::Restore);
     if !on_nodes.is_empty() && answer == BackupAnswer::Open {
-        // Any other error comes again when the version is sent.
+        // Ignore any error other than `ChoiceNeeded`, because it will recur when the version is
+        // submitted.
         let planned = client.v1(&DEPLOY, &[name]).body(&plan()?).send().await;
         if let Err(CliError::Daemon { code: ErrorCode::ChoiceNeeded, message, .. }) = planned {
             return answer.after(args, &message, on_nodes);
@@ -145,7 +147,7 @@ pub(super) async fn find(client: &Client, loaded: &Loaded) -> Result<ExistingDat
     }
     let call = client.v1(&EXISTING_DATA, &[&loaded.stack.name]).body(&WantedVolumes { mounts });
     match call.send().await {
-        // A daemon before 0.3.0 lacks the route.
+        // A daemon before 0.3.0 lacks this endpoint.
         Err(error) if error.is_not_found() => Ok(ExistingData::default()),
         answer => answer,
     }
@@ -174,11 +176,11 @@ pub(super) fn describe(data: &UnadoptedData) -> String {
                 .to_owned()
         }
         (DataKind::Directory, Some(path)) if *newer => format!(
-            "Docker has used {path} since the migration, and the volume lacks what it wrote. Add \
-             --from-docker, or if the containers are gone, run `{adopt} --from {path}`"
+            "Docker has used {path} since the migration, and those writes are not in the volume. \
+             Add --from-docker, or if the containers are gone, run `{adopt} --from {path}`"
         ),
         (DataKind::Directory, Some(path)) => {
-            format!("{path} has data. To take a copy, run `{adopt} --from {path}`")
+            format!("{path} has data. To copy it into the volume, run `{adopt} --from {path}`")
         }
         (DataKind::Directory, None) => {
             "Docker has data for it, which an admin can adopt".to_owned()

@@ -29,7 +29,7 @@ pub(super) struct Exposure {
     pub(super) notes: Vec<String>,
 }
 
-/// The files of a context that are named `.env*`, and that the project does not name.
+/// The `.env*` files in a build context that the project does not refer to.
 #[derive(Default)]
 pub(super) struct EnvFiles {
     pub(super) sent: BTreeSet<PathBuf>,
@@ -67,9 +67,8 @@ pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> Exposure {
         let (name, rules) = (path.display(), rules_name(context));
         if is_wanted(path) || checkout.tracks(&file) {
             warnings.push(format!(
-                "`{name}` is a secret or an env file, and lies in a build's context, so \
-                 `COPY . .` puts it into the image and onto the nodes' disks: add the line `{name}` \
-                 to {rules}"
+                "`{name}` is a secret or an env file inside a build context, so `COPY . .` would \
+                 put it into the image and onto the nodes' disks: add the line `{name}` to {rules}"
             ));
         } else {
             left_out.push(path.to_owned());
@@ -97,7 +96,8 @@ fn rules_name(context: &LocalContext) -> String {
     context.rules_path.strip_prefix(here).unwrap_or(&context.rules_path).display().to_string()
 }
 
-/// Some templates keep such files in a directory, as in `.envs/.production`.
+/// Whether any component of the path starts with `.env`. Directories count too, because some
+/// project templates use paths such as `.envs/.production`.
 fn is_env_file(path: &Path) -> bool {
     path.iter().any(|name| name.as_bytes().starts_with(b".env"))
 }
@@ -117,12 +117,14 @@ fn other_env_files(context: &LocalContext) -> impl Iterator<Item = PathBuf> {
     all.into_iter()
 }
 
-/// `sent` are the files that the build gets although git ignores them.
+/// Returns the notes for the user about the context's files. `sent` lists the files that the build
+/// receives although git ignores them.
 fn notes(context: &LocalContext, left_out: &[PathBuf], sent: &[PathBuf]) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(first) = left_out.first() {
         notes.push(format!(
-            "The build does not get {}. If it needs such a file, add a line like `!{}` to {}",
+            "The build context excludes {}. If the build needs such a file, add a line like `!{}` \
+             to {}",
             listed(left_out),
             first.display(),
             rules_name(context)
@@ -130,8 +132,8 @@ fn notes(context: &LocalContext, left_out: &[PathBuf], sent: &[PathBuf]) -> Vec<
     }
     if !sent.is_empty() {
         notes.push(format!(
-            "The build gets files that git ignores, so another checkout may give another image: \
-             {}. Unless it needs them, list them in {}",
+            "The build context includes files that git ignores, so another checkout may produce a \
+             different image: {}. Unless the build needs them, list them in {}",
             listed(sent),
             rules_name(context)
         ));

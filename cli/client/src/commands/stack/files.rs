@@ -38,9 +38,9 @@ pub(super) struct Loaded {
     pub(super) private_files: BTreeSet<PathBuf>,
     /// How the relative paths of bind mounts were resolved.
     pub(super) paths: Paths,
-    /// `None` if the cluster stores no variables yet.
+    /// The variables to send with the deployment. `None` if the cluster stores no variables yet.
     pub(super) variables: Option<TakenVariables>,
-    /// What the user should know about the stack's variables if the deployment fails.
+    /// The note about the stack's variables that is printed if the deployment fails.
     pub(super) note_for_failure: Option<String>,
     /// Whether a deployer has set one of the stored variables.
     pub(super) has_deployers_values: bool,
@@ -84,8 +84,8 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
     Ok(Loaded { variables: Some(taken.request), note_for_failure, blanks, ..loaded })
 }
 
-/// After this call, the values of variables are masked in all output, unless the user has asked to
-/// see them.
+/// Loads the stack's Compose files. After this call, the values of variables are masked in all
+/// output, unless the user has asked to see them.
 fn load(
     args: &DeployArgs,
     name: &str,
@@ -167,11 +167,11 @@ fn files_to_deploy(input: &Input<'_>, supply: Supply<'_>) -> Result<Vec<PathBuf>
             "the stored variable {NAME} names a file that git does not track: name the files with --compose-file"
         )));
     }
-    eprintln!("The stored variable {NAME} chooses the files: {list}");
+    eprintln!("The stored variable {NAME} selects the Compose files: {list}");
     Ok(list.split(':').map(PathBuf::from).collect())
 }
 
-/// What the cluster says about the stack, which need not exist.
+/// Returns the cluster's information about the stack. The stack need not exist.
 pub(super) async fn basis(client: &Client, name: &str) -> Result<StackBasis> {
     match client.v1(&BASIS, &[name]).send().await {
         // A daemon before 0.3.0 lacks this endpoint, and knows only Swarm's defaults.
@@ -212,7 +212,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
     print(&project.to_yaml()?)
 }
 
-/// What can be known of a project without its variables.
+/// The facts about a project that can be determined without its variables.
 pub(crate) struct Found {
     /// The Compose files, as messages show them.
     pub(crate) names: Vec<String>,
@@ -223,10 +223,10 @@ pub(crate) struct Found {
     pub(crate) mentions_targets: bool,
 }
 
-/// Fails if there are no Compose files.
+/// Finds the project's Compose files. Fails if there are none.
 pub(crate) fn find(flags: &FileFlags) -> Result<Found> {
     let mut input = input(flags, &read)?;
-    // A broken `.env` must not hide the targets.
+    // The project's targets must be found even if `.env` is invalid.
     let files = choose_files(&mut input)
         .or_else(|error| discovery::files(&input.dir, &input.variables).map_err(|_| error))?;
     let input = Input { files: &files, ..input };
@@ -252,7 +252,8 @@ fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
     discovery::files(&input.dir, &input.variables)
 }
 
-/// The files may use the project's name as a variable, so they are loaded again once it is known.
+/// Loads the project, and loads it again once its name is known, because the files may use that
+/// name as a variable.
 fn load_named<'a>(input: &mut Input<'a>) -> Result<Project<'a>> {
     let name = compose::load(input)?.name();
     input.variables.entry(PROJECT_NAME.to_owned()).or_insert(name);
@@ -288,7 +289,7 @@ fn input<'a>(
     })
 }
 
-/// Remembers which files it has read.
+/// A file reader that records the files it has read.
 #[derive(Default)]
 struct Reader {
     known: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
@@ -303,7 +304,7 @@ impl Reader {
 }
 
 fn check_link(dir: &Path, file: &Path) -> io::Result<()> {
-    // A directory with that name is skipped at any depth.
+    // A directory needs no check, because it is skipped wherever it is.
     if file.is_dir() {
         return Ok(());
     }

@@ -1,4 +1,5 @@
-//! Decides which image each service of a stack runs: pins its name, or keeps the one that runs.
+//! Decides which image each service of a stack runs: either pins the image name to a digest, or
+//! keeps the running image.
 
 use crate::args::build::BuildArgs;
 use crate::args::stack::Resolve;
@@ -142,7 +143,8 @@ pub(super) async fn pin_all(
             continue;
         }
         let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));
-        // An unreachable registry must not cause any task to be replaced.
+        // If the name was not resolved, keep the running image, so that an unreachable registry
+        // does not cause any task to be replaced.
         let (image, platforms) = match (pin, same_name(service)) {
             (Some(pin), _) => (pin.image.clone(), pin.platforms.clone()),
             (None, Some(task)) => {

@@ -81,7 +81,8 @@ fn attested<'a>(
     let is_result = |name: &str| build.build.tags.iter().any(|tag| is_pin_of(name, tag));
     let mut mounts =
         stack.services.iter().flat_map(|it| &it.spec.task_template.container_spec.mounts);
-    // A mount refers to its image by tag, and only running the build sets that tag.
+    // Don't skip a build whose image a service mounts. A mount refers to its image by tag, and only
+    // running the build sets that tag.
     if mounts.any(|mount| is_result(&mount.source)) {
         return None;
     }

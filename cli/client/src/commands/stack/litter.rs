@@ -8,7 +8,8 @@ use std::path::Path;
 const NAMES: &str = ".DS_Store ._* Thumbs.db desktop.ini .idea .vscode *.iml *.swp *.swo *~ *.log \
     __pycache__ .*_cache .tox .venv venv .coverage .nyc_output .eslintcache .direnv";
 
-/// `path` is relative to the build context, and is ignored by git.
+/// Whether `path` is an editor, cache or similar file that is not a build input. `path` must be a
+/// git-ignored path, relative to the build context.
 pub(super) fn is_litter(path: &Path, dockerfile: &str) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let fits = |pattern: &str| match pattern.split_once('*') {

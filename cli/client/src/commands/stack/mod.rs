@@ -121,7 +121,7 @@ async fn ls(client: &Client, format: Option<&str>) -> Result<()> {
     let services: Vec<Service> = call.json().await?;
     let previews = previews::list(client).await?;
     let now = SystemTime::now().into();
-    // The number of services, and the expiry of a preview.
+    // Maps each stack to its number of services and, for a preview, its expiry.
     let mut stacks = BTreeMap::<_, (usize, String)>::new();
     for name in services.iter().filter_map(|service| service.spec.labels.get(LABEL_STACK)) {
         stacks.entry((human::natural_order(name), name)).or_default().0 += 1;

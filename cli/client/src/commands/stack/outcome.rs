@@ -33,8 +33,8 @@ pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-/// How the deployment has ended, what runs now, and the next command. Empty if the leader does not
-/// say what runs.
+/// Describes how the deployment ended, what is running, and which command to run next. Empty if the
+/// leader does not report the running versions.
 pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
     let rows = rows(status);
     let Some(current) = status.versions.last().filter(|_| !rows.is_empty()) else {
@@ -126,7 +126,8 @@ fn rows(status: &StackStatus) -> String {
 }
 
 fn next_steps(stack: &str, status: &StackStatus) -> String {
-    // A service that never started its new version has no logs of that version.
+    // Prefer a failed service that started its new version, because only such a service has logs of
+    // that version.
     let failed = status.services.iter().filter(|service| service.stage == Stage::Failed);
     let first_failed = failed.min_by_key(|it| runs(it) == Some(RunningVersion::Previous));
     let first_failed =
@@ -164,7 +165,7 @@ fn is_rolled_back(status: &StackStatus) -> bool {
     status.versions.last().is_some_and(|version| version.rolled_back)
 }
 
-/// The version that a service runs, if the leader says so.
+/// Returns the version that a service runs, if the leader reports it.
 pub(super) fn runs(service: &ServiceStatus) -> Option<RunningVersion> {
     service.standing.as_ref().map(|standing| standing.runs)
 }

@@ -51,7 +51,7 @@ fn declares_readiness(service: &Service) -> bool {
         || spec.mode.global_job.is_some()
 }
 
-/// `None` if the daemon does not have the image.
+/// Whether the image defines a health check. Returns `None` if the daemon does not have the image.
 async fn image_has_check(client: &Client, image: &str) -> Option<bool> {
     let found: ImageInspect = client.get(&["images", image, "json"]).json().await.ok()?;
     let kind = found.config.get("Healthcheck").and_then(|check| check["Test"][0].as_str());

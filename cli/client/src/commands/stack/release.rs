@@ -53,7 +53,7 @@ pub(super) fn of_version(version: &wire::StackVersion) -> Release {
     Release { commit, branch, is_dirty: dirty, message, stamps }.bounded()
 }
 
-/// `version 3 (1a2b3c4 on main, "Fix the checkout")`
+/// Formats a version with its release, such as `version 3 (1a2b3c4 on main, "Fix the checkout")`.
 pub(super) fn title(number: u64, release: &Release) -> String {
     if release.is_empty() {
         return format!("version {number}");

@@ -35,8 +35,8 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
         volumes_of(client, stack),
         try_join_all(KINDS.map(async |kind| of_stack(client, &format!("{kind}s"), stack).await))
     );
-    // The leader must forget the stack next, or a deployment in progress would create what is being
-    // removed.
+    // Make the leader forget the stack before its objects are removed. Otherwise a deployment in
+    // progress would create them again.
     forget(client, stack).await?;
     let mut earlier = Vec::new();
     if let Some(status) = removal(client, stack).await? {
@@ -64,7 +64,8 @@ async fn forget(client: &Client, stack: &str) -> Result<()> {
     if crate::program::program_name() != "docker" {
         let query = ForgetQuery { ordered: Some(true) };
         match client.v1(&FORGET, &[stack]).query(&query).raw().send().await {
-            // The daemon or the cluster's feature level is too old.
+            // The daemon or the cluster's feature level is too old for an ordered removal, so fall
+            // back to the plain request.
             Err(CliError::Daemon {
                 code: ErrorCode::InvalidArgument | ErrorCode::FailedPrecondition,
                 ..
@@ -98,7 +99,8 @@ async fn remove_objects(
         for object in all {
             match remove_one(client, kind, &object).await {
                 Ok(()) => gone.push(object),
-                // The volume outlives the stack, and so do its backups.
+                // Only warn if a volume's backups still need this secret. The volume and its
+                // backups outlive the stack.
                 Err(CliError::Daemon { message, .. })
                     if kind == "secret" && backs_up(client, &object).await =>
                 {

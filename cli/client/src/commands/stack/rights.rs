@@ -47,7 +47,7 @@ fn of_service(spec: ServiceSpec) -> Vec<String> {
     let ContainerSpec { capability_add, privileges, mounts, .. } = task.container_spec;
     let mut rights = Vec::new();
     if settings.privileged {
-        rights.push("is privileged, which is root on its node".to_owned());
+        rights.push("is privileged, which gives it root access to its node".to_owned());
     }
     if settings.cloud_metadata {
         rights.push("reaches the cloud's metadata service, with its node's credentials".to_owned());
@@ -58,7 +58,7 @@ fn of_service(spec: ServiceSpec) -> Vec<String> {
     rights.extend(capability_add.iter().map(|it| format!("adds the capability {it}")));
     match privileges.and_then(|privileges| privileges.seccomp).unwrap_or_default().mode {
         SeccompMode::Unconfined => rights.push("runs without a seccomp profile".to_owned()),
-        SeccompMode::Custom => rights.push("brings its own seccomp profile".to_owned()),
+        SeccompMode::Custom => rights.push("uses a custom seccomp profile".to_owned()),
         SeccompMode::Default => {}
     }
     if task.networks.iter().any(|network| network.target == "host") {
@@ -72,7 +72,7 @@ fn of_mount(mut mount: Mount) -> Option<String> {
     let access = if mount.read_only { "read-only" } else { "writable" };
     let source = match mount.kind {
         Some(MountType::Bind) => mount.source,
-        // The options of a volume can bind a path too, or mount a disk.
+        // A volume's `device` option can also bind a host path or mount a disk.
         _ => mount.volume_options.driver_config.options.remove("device")?,
     };
     let path = shoal_tree::normal(Path::new(&source));
@@ -81,7 +81,8 @@ fn of_mount(mut mount: Mount) -> Option<String> {
     Some(format!("mounts {source} of its node, {access}{note}"))
 }
 
-/// A build context inside the stack's own `directory` needs no special privilege.
+/// Returns the privileges that a build requests. A build context inside the stack's own `directory`
+/// needs none.
 fn of_build(args: &BuildArgs, directory: &Path) -> Vec<String> {
     let context = resolved(&args.context);
     let is_own = shoal_tree::normal(Path::new(&context)).starts_with(directory);
@@ -96,7 +97,7 @@ fn of_build(args: &BuildArgs, directory: &Path) -> Vec<String> {
     each("runs in the network", args.network.as_slice());
     each("uses the ssh agent or keys", &args.ssh);
     each("gets the secret", &Vec::from_iter(args.given_secrets.iter().map(|it| it.0.clone())));
-    each("also takes the name", args.tag.get(1..).unwrap_or_default());
+    each("is also tagged as", args.tag.get(1..).unwrap_or_default());
     for text in &args.cache_to {
         rights.push(match parse::pairs(&parse::fields(text)).remove("dest") {
             Some(dir) => format!("writes its cache to {} on this machine", resolved(&dir)),

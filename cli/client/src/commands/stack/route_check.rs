@@ -20,7 +20,7 @@ const ERROR_LASTS: Duration = Duration::from_secs(10);
 /// Like `ERROR_LASTS`, for responses which suggest that the program may still be starting.
 const START_LASTS: Duration = Duration::from_secs(60);
 
-/// What the routes responded before the deployment.
+/// The routes' probe results from before the deployment.
 pub(super) enum Baseline {
     Known(Vec<RouteProbe>),
     /// The routes did not respond in time, so no failure can be attributed to the deployment.
@@ -33,7 +33,7 @@ pub(super) enum Baseline {
 /// A route that does not work.
 pub(super) struct Broken {
     pub(super) probe: RouteProbe,
-    /// It worked before the deployment, or is new.
+    /// Whether the route worked before the deployment, or was added by it.
     pub(super) is_new: bool,
 }
 
@@ -130,7 +130,7 @@ impl Broken {
     }
 }
 
-/// `route `shop.example.com`, for which `shop_web` responds with status 500`
+/// Names the route, its service, and the failure, such as a response with status 500.
 impl std::fmt::Display for Broken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let RouteProbe { route, service, port, status, has_task } = &self.probe;

@@ -22,18 +22,19 @@ pub(super) struct Sources {
     /// The secrets and env files that the build does not get.
     pub(super) private: Vec<std::path::PathBuf>,
     pub(super) env_files: EnvFiles,
-    /// What the user is told whenever the build runs.
+    /// The warnings that are printed whenever the build runs.
     pub(super) warnings: Vec<String>,
-    /// What the user is told in a plan and in a first deployment.
+    /// The notes that are printed in a plan and in a stack's first deployment.
     pub(super) notes: Vec<String>,
-    /// `None` if the build has to run each time.
+    /// The hash of the build's inputs. `None` if the build has to run in every deployment.
     pub(super) digest: Option<Digest>,
     /// The texts in which the build can name other images.
     references: String,
 }
 
 impl Sources {
-    /// `planned` has the platforms that the image is built for.
+    /// Determines the sources of `build`. `planned` lists the platforms that the image is built
+    /// for.
     pub(super) fn of(build: &Build, planned: &BTreeSet<String>, loaded: &Loaded) -> Self {
         let args = arguments(build);
         let Ok(context) = LocalContext::open(&args) else { return Self::default() };

@@ -24,7 +24,7 @@ const OUTAGES: [&str; 3] = ["replicas_missing", "crash_loop", "port_taken"];
 /// The kinds of conditions that a release can cause without being rolled back.
 const FAILING_REQUESTS: [&str; 3] = ["path_failing", "route_failing", "route_unanswered"];
 
-/// What the leader has answered to a deployment.
+/// A summary of the leader's response to a deployment.
 pub(super) struct Outcome {
     deployment_id: String,
     /// Whether the deployment left the stack's version, networks, secrets and configs unchanged.
@@ -33,7 +33,8 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// `before` is the number of the version that the stack had.
+    /// Summarizes the leader's response. `before` is the stack's version number before the
+    /// deployment.
     pub(super) fn of(deployed: &Deployed, before: Option<u64>) -> Self {
         Self {
             deployment_id: deployed.deployment_id.clone(),
@@ -92,7 +93,7 @@ pub(super) async fn show(
     let services = services.unwrap_or_default();
     let stopped = services.iter().filter(|service| is_scaled_to_zero(service)).map(|service| {
         let name = &service.spec.name;
-        format!("{name} is scaled to 0: `shoal svc scale {name}=1` starts it")
+        format!("{name} is scaled to 0: start it with `shoal svc scale {name}=1`")
     });
     let addresses = routes.map(|routes| addresses(&routes, &services)).unwrap_or_default();
     let expiry = status.expires_at.as_deref().and_then(previews::date);
@@ -120,16 +121,20 @@ fn broken_routes(stack: &str, status: &StackStatus, heading: &str, broken: &[Bro
     let mut earlier = status.versions.iter().rev().skip(1);
     let is_rollback = status.versions.last().is_some_and(|version| version.restores.is_some());
     let way_back = match earlier.any(|version| version.state == DeploymentState::Completed) {
-        _ if is_rollback => " A rollback undoes no migration.".to_owned(),
+        _ if is_rollback => " A rollback does not undo data migrations.".to_owned(),
         true => {
-            format!(" Or go back with `shoal stack rollback {stack}`, which undoes no migration.")
+            format!(
+                " Or go back with `shoal stack rollback {stack}`, which does not undo data \
+                 migrations."
+            )
         }
         false => String::new(),
     };
     format!(
         "the deployment has ended, but its site does not work:{routes}\n{heading}\nNext: find the \
-         cause with `shoal svc logs {service}`, and deploy again.{way_back}\nA program that needs \
-         longer to start needs `x-readiness`. If the response is intended, write `x-judge: off`."
+         cause with `shoal svc logs {service}`, and deploy again.{way_back}\nIf the application \
+         needs longer to start, set `x-readiness`. If the response is intended, write `x-judge: \
+         off`."
     )
 }
 
@@ -163,8 +168,8 @@ fn idle_rollback(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option
     // rollback.
     (is_idle && !outcome.is_repeated && status.pruned.is_empty()).then(|| {
         format!(
-            "the rollback to version {number} has changed no service. To go further back, choose a \
-             version from `shoal stack history {stack}`, and give it to `--to`"
+            "the rollback to version {number} has changed no service. To go further back, choose \
+             a version from `shoal stack history {stack}`, and pass it to `--to`"
         )
     })
 }

@@ -26,7 +26,7 @@ pub(super) struct Updates<'a> {
 }
 
 impl<'a> Updates<'a> {
-    /// Sends no request yet.
+    /// Creates the update stream. No request is sent until the first update is awaited.
     pub(super) const fn new(client: &'a Client, stack: &'a str) -> Self {
         Self { client, stack, lines: None, is_polling: false }
     }
@@ -59,7 +59,8 @@ impl<'a> Updates<'a> {
         Ok(StackUpdate { status, ..StackUpdate::default() })
     }
 
-    /// `None` if no stream is open, or if it has ended.
+    /// Reads the next update from the stream. Returns `None` if no stream is open, or if it has
+    /// ended.
     async fn read(&mut self) -> Option<StackUpdate> {
         let mut lines = self.lines.take()?;
         let mut newest = timeout(SILENCE_MAX, lines.next()).await.ok()??.ok()?;
@@ -72,7 +73,7 @@ impl<'a> Updates<'a> {
     }
 }
 
-/// The first update, and the stream of the others.
+/// Opens the stream. Returns the first update, and the stream of the following updates.
 async fn open(client: &Client, stack: &str) -> Result<(StackUpdate, Lines)> {
     let mut lines: Lines = client.v1(&WATCH_STACK, &[stack]).raw().json_lines().await?;
     let first = lines.next().await;

@@ -13,8 +13,8 @@ use shoal_wire::v1::variables::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 
-const WAYS_OUT: &str = "`--variables stored` deploys with what the cluster has, and \
-    `--variables local` replaces that with these files";
+const WAYS_OUT: &str = "Use `--variables stored` to deploy with the values stored in the cluster, \
+     or `--variables local` to replace them with the local ones";
 
 /// Decides whether the local values or the cluster's are used. Prompts the user if a local file
 /// differs from the cluster.
@@ -30,11 +30,11 @@ pub(super) async fn choose(
         return Ok(VariableChoice::Local);
     }
     let lines = format!(
-        "{lines}\nUnless you have changed that yourself, your copy is out of date. \
-         `shoal stack history {stack}` shows who has deployed a new value, and when."
+        "{lines}\nUnless you made this change yourself, your copy is out of date. `shoal stack \
+         history {stack}` shows who has deployed a new value, and when."
     );
     if is_plan {
-        warn(format!("{lines}\nThis plan takes the local files. {WAYS_OUT}"));
+        warn(format!("{lines}\nThis plan uses the local files. {WAYS_OUT}"));
         return Ok(VariableChoice::Local);
     }
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
@@ -48,7 +48,7 @@ pub(super) async fn choose(
     match answer.trim().to_ascii_lowercase().as_str() {
         "s" | "stored" => Ok(VariableChoice::Stored),
         "l" | "local" => Ok(VariableChoice::Local),
-        _ => Err(CliError::Refused(format!("nothing was changed: {WAYS_OUT}"))),
+        _ => Err(CliError::Refused(format!("nothing was changed. {WAYS_OUT}"))),
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) fn note_for_failure(stored: &StackVariables, taken: &Taken) -> Option
     })
 }
 
-/// The names of the variables that two versions have with different values.
+/// Returns the names of the variables whose values differ between two versions.
 pub(super) fn changed(old: &[Filling], new: &[Filling]) -> String {
     let [old, new] =
         [old, new].map(|all| BTreeMap::from_iter(all.iter().flat_map(Filling::variables)));
@@ -163,7 +163,8 @@ fn what_to_keep(stack: &Stack, clone_finds_stack: bool) -> String {
         if clone_finds_stack { ", so a fresh clone deploys without their files" } else { "" };
     let mut text = format!(
         "The cluster keeps these variables and secrets{gain}. Keep a copy outside of the cluster \
-         too, such as in a password manager: it never gives a secret back, and they are lost with it."
+         too, such as in a password manager. Secrets can't be read back, and are lost if the \
+         cluster is lost."
     );
     let policies = stack.services.iter().flat_map(|service| service.spec.shoal.volumes.values());
     let backups = listed(policies.filter_map(|policy| policy.backup.as_ref()?.secret.as_ref()));

@@ -27,7 +27,7 @@ const DIFF_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum number of services that a summary lists by name. More are only counted.
 const NAMED_SERVICES_MAX: usize = 3;
-/// The table cuts a longer message. `--format` shows all of it.
+/// The maximum length of a release message in the table. `--format` shows the whole message.
 const MESSAGE_CHARS_MAX: usize = 50;
 
 #[derive(Serialize)]
@@ -187,7 +187,8 @@ pub(super) async fn diff(
     let to = to.or_else(|| numbers.clone().next_back()).unwrap_or_default();
     let from = from.or_else(|| numbers.rfind(|number| *number < to)).ok_or_else(|| {
         CliError::Refused(format!(
-            "stack `{stack}` has no version before {to}: `shoal stack history --show {to} {stack}` prints that one"
+            "stack `{stack}` has no version before {to}: to print that version, run `shoal stack \
+             history --show {to} {stack}`"
         ))
     })?;
     let old = content(client, stack, from).await?;
@@ -262,7 +263,7 @@ async fn choose_services(
     };
     request.to = Some(number);
     for SparedService { name, reason } in planned.spared {
-        eprintln!("Version {number} may not understand the data of {name}: {reason}.");
+        eprintln!("Version {number} may be incompatible with the data of {name}: {reason}.");
         if prune::agrees(&format!("Roll {name} back too?"))? {
             request.include.push(name);
         }

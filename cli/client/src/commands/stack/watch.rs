@@ -57,7 +57,7 @@ pub(super) async fn report(
     if !deployed.orphans.is_empty() && !flags.quiet {
         let command = if deployed.restores.is_some() { "A rollback" } else { "A deployment" };
         eprintln!(
-            "NOTE: services that this version does not have keep running: {}. {} with --prune \
+            "NOTE: services that are not in this version keep running: {}. {} with --prune \
              removes them",
             deployed.orphans.join(", "),
             command
@@ -258,7 +258,8 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// If `notes` is missing, requests the same information from the daemon.
+    /// Shows the progress of one service. If `notes` is `None`, requests the same information from
+    /// the daemon.
     async fn show_service(
         &mut self,
         service: &ServiceStatus,

@@ -29,7 +29,9 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
         retry(client, || client.v1(&ACCEPT, &[&before.id]).send()).await?;
     }
     let Some(settings) = &policy.backup else {
-        return print(&format!("Volume `{name}` is no longer backed up. Its backups stay.\n"));
+        return print(&format!(
+            "Volume `{name}` is no longer backed up. Existing backups are kept.\n"
+        ));
     };
     let old = before.policy.backup.as_ref();
     if old.is_none_or(|old| (&old.to, &old.schedule) != (&settings.to, &settings.schedule)) {
@@ -118,7 +120,7 @@ async fn make(client: &Client, volume: &Volume, args: &BackupArgs) -> Result<()>
     let mut outcome = follow(client, volume, &request.id).await;
     for other in &along {
         let next = follow(client, other, &request.id).await;
-        // The last failure ends the command, and the earlier ones are only shown.
+        // Return the last failure as the command's error, and only print the earlier ones.
         if next.is_err()
             && let Err(earlier) = std::mem::replace(&mut outcome, next)
         {
@@ -167,7 +169,7 @@ async fn follow(client: &Client, volume: &Volume, id: &String) -> Result<()> {
 fn held_up(volume: &Volume, text: &str) -> String {
     match volume.node_state {
         Some(HolderState::Ready) => text.to_owned(),
-        _ => format!("waiting for {}, which does not answer", volume.node),
+        _ => format!("waiting for {}, which does not respond", volume.node),
     }
 }
 

@@ -59,7 +59,7 @@ async fn await_service(
     node_id: &str,
     began: Instant,
 ) -> Result<()> {
-    let explain = format!("`shoal svc explain {service}` says why");
+    let explain = format!("see `shoal svc explain {service}`");
     // Remember the task failure that the first poll finds, so that it does not count: it may be the
     // very reason for a restore.
     let mut earlier_failure = None;
@@ -103,7 +103,7 @@ async fn await_service(
             }
             ServiceOnNode::Starting | ServiceOnNode::Unplaced => {
                 if !std::mem::replace(&mut is_announced, true) {
-                    eprintln!("{service}: waiting until it serves");
+                    eprintln!("{service}: waiting until it is ready");
                 }
                 return Ok(if progress.phase == Phase::Settling { Look::Soon } else { Look::Pending });
             }
@@ -125,8 +125,8 @@ const fn is_wanted(task: &Task) -> bool {
     matches!(task.desired_state, TaskState::Ready | TaskState::Running) && !tasks::has_ended(task)
 }
 
-/// `own` are the service's tasks on the volume's node. The API shows a task as running only while
-/// it is ready.
+/// Determines a service's state on the volume's node, from `own`, its tasks on that node. The API
+/// shows a task as running only while it is ready.
 fn standing(progress: &Progress, own: &[Task]) -> ServiceOnNode {
     let wanted = Vec::from_iter(own.iter().filter(|task| is_wanted(task)));
     let all_run = wanted.iter().all(|task| task.status.state == TaskState::Running);

@@ -40,8 +40,8 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     if before.layout == Layout::Directory {
         eprintln!(
-            "Snapshots and copies need btrfs, so `{name}` is converted first. Its tasks run while \
-             the data is copied, and then stop once, briefly."
+            "Snapshots and standby copies need btrfs, so `{name}` is converted first. Its tasks \
+             run while the data is copied, and then stop once, briefly."
         );
     }
     if args.target.detach {
@@ -50,7 +50,7 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     let off = if policy.copies.is_some() { "--copies 0" } else { "--snapshots=false" };
     let hint = format!(
         "To turn this off, use `shoal volume update {off} {given}`; during the conversion, first \
-         `shoal volume cancel {given}`."
+         run `shoal volume cancel {given}`."
     );
     interruptible(wait(client, &before, policy.copies.is_some()), &hint).await
 }
@@ -65,12 +65,13 @@ fn tell_layout(volume: &Volume) -> Result<()> {
     let name = &volume.name;
     if needs_snapshots(&volume.policy) {
         print(&format!(
-            "Volume `{name}` keeps its snapshots. `shoal volume update --snapshots=false {name}` \
-             turns them off.\n"
+            "Volume `{name}` keeps its snapshots. To turn them off, run `shoal volume update \
+             --snapshots=false {name}`.\n"
         ))
     } else if volume.layout == Layout::Btrfs {
         print(&format!(
-            "Volume `{name}` has snapshots only until its next move or restore, unless the data root there is btrfs.\n"
+            "Volume `{name}` has snapshots only until its next move or restore, unless the \
+             destination's data root is on btrfs.\n"
         ))
     } else {
         print(&format!("Volume `{name}` has no snapshots.\n"))
@@ -131,7 +132,8 @@ fn set_snapshots(policy: &mut VolumePolicy, flags: &CopyFlags, size_bytes: u64) 
 fn set_size(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
     if flags.size.is_some() && !needs_snapshots(policy) {
         return Err(CliError::Refused(format!(
-            "a size is for snapshots and standby copies, and volume `{name}` would have neither: add --snapshots or --copies 1"
+            "a size applies only to snapshots and standby copies, and volume `{name}` would have \
+             neither: add --snapshots or --copies 1"
         )));
     }
     let size = [("size", "size", &flags.size)];
@@ -154,18 +156,22 @@ async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> 
             now.last_operation.as_ref().filter(|_| now.last_operation != before.last_operation);
         if let Some(why) = ended.and_then(|operation| operation.error.as_ref()) {
             return Err(CliError::Refused(format!(
-                "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no {what}."
+                "the conversion of `{name}` failed: {why}\nThe data is unchanged, and has no \
+                 {what}."
             )));
         }
         let Some(step) = awaited(now) else {
-            let stop = ended.filter(|_| !now.used_by.is_empty()).map(|operation| stopped(operation.stopped_ms));
+            let stop = ended
+                .filter(|_| !now.used_by.is_empty())
+                .map(|operation| stopped(operation.stopped_ms));
             let nodes = Vec::from_iter(now.copies.iter().map(|copy| copy.node.as_str())).join(", ");
             let armed = if now.failover_armed { " Failover is armed." } else { "" };
             let stop = stop.unwrap_or_default();
             if !has_copies {
                 return print(&format!("Volume `{name}` has snapshots.{stop}\n")).map(Step::Done);
             }
-            return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n")).map(Step::Done);
+            return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n"))
+                .map(Step::Done);
         };
         let grace = if now.problem.is_some() { OUTCOME_MAX } else { PROBLEM_MAX };
         match problem(now) {
@@ -192,9 +198,9 @@ fn awaited(volume: &Volume) -> Option<String> {
     if volume.layout == Layout::Directory {
         Some("waiting for the conversion".to_owned())
     } else if let Some(copy) = unfinished {
-        Some(format!("sending the first copy to {}", copy.node))
+        Some(format!("sending the first standby copy to {}", copy.node))
     } else if volumes::missing_copies(volume) > 0 {
-        Some("looking for a node for a copy".to_owned())
+        Some("looking for a node for a standby copy".to_owned())
     } else if fails_over && !volume.failover_armed {
         Some(match volume.copies.iter().find(|copy| copy.lacks_images) {
             Some(copy) => format!("fetching the tasks' images to {}", copy.node),
@@ -207,7 +213,7 @@ fn awaited(volume: &Volume) -> Option<String> {
 
 fn problem(volume: &Volume) -> Option<String> {
     if volume.node_state != Some(HolderState::Ready) {
-        Some(format!("its node {} does not answer", volume.node))
+        Some(format!("its node {} does not respond", volume.node))
     } else if volume.operation.is_some() {
         None
     } else {

@@ -7,7 +7,8 @@ use crate::wait::retry;
 use shoal_wire::v1::review::HELD_VOLUMES;
 use shoal_wire::v1::volume::Volume;
 
-/// The tasks go on running while their data is copied. `node_id` must be that of an existing node.
+/// Moves all volumes off a node. The tasks keep running while their data is copied. `node_id` must
+/// be the id of an existing node.
 pub(crate) async fn move_away(client: &Client, node_id: &str) -> Result<()> {
     // The list is read again after each move, because a new task may have got a volume there
     // meanwhile.

@@ -56,7 +56,8 @@ pub(super) fn how_to_cancel(name: &str) -> String {
     format!("To cancel it, use `shoal volume cancel {name}`.")
 }
 
-/// Applies the flags that were given. Each comes with its name and the key of its setting.
+/// Applies the flags that were given to the settings. Each entry of `flags` contains a flag's name,
+/// the key of its setting, and its value.
 pub(super) fn apply(to: &mut impl Settings, flags: &[(&str, &str, &Option<String>)]) -> Result<()> {
     for (flag, key, text) in flags {
         let Some(text) = text else { continue };
@@ -65,7 +66,8 @@ pub(super) fn apply(to: &mut impl Settings, flags: &[(&str, &str, &Option<String
     Ok(())
 }
 
-/// Changes a volume's policy by `work`. Returns the volume as it was, and the new policy.
+/// Updates a volume's policy, using `work` to modify it. Returns the volume as it was before, and
+/// the new policy.
 pub(super) async fn change_policy(
     client: &Client,
     name: &str,
@@ -105,7 +107,8 @@ async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Re
 /// The state of an operation on a volume.
 pub(crate) enum Step<T> {
     Done(T),
-    /// What is going on. It is shown unless it is empty, or was shown last.
+    /// The operation is still running. The progress message is printed unless it is empty or
+    /// repeats the previous one.
     Pending(String),
 }
 
@@ -174,7 +177,8 @@ pub(crate) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
     let stop = if had_tasks { stopped(ended.stopped_ms) } else { String::new() };
     print(&format!("Volume `{name}` {result} {}.{stop}\n", volume.node))?;
     let began = Instant::now();
-    // Another operation may have ended between `before` and the beginning of this one.
+    // Use the newest replaced epoch, because another operation may have finished between the
+    // reading of `before` and the start of this operation.
     let replaced = volume.former.iter().map(|former| former.epoch).max().max(Some(before.epoch));
     watch(client, &before.id, |volume| {
         let kept =

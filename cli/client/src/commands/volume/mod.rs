@@ -177,7 +177,7 @@ async fn ls_cluster(client: &Client, args: ListArgs) -> Result<()> {
 
 async fn ls_set_aside(client: &Client) -> Result<()> {
     let all = match client.v1(&SET_ASIDE, &[]).send().await {
-        // A manager of 0.1.0 has no such list.
+        // A 0.1.0 manager lacks the endpoint for retained volumes.
         Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Vec::new(),
         answer => answer?,
     };
@@ -187,8 +187,9 @@ async fn ls_set_aside(client: &Client) -> Result<()> {
     let rows = list::rows(all.iter().map(volumes::set_aside_row));
     print(&format!("\n{}", list::table(&rows, volumes::SET_ASIDE_COLUMNS)))?;
     eprintln!(
-        "A retained volume stays until you remove it on its node with `shoal volume rm`. `shoal \
-         volume adopt VOLUME --from NAME --node NODE` makes it the volume's data again."
+        "A retained volume is kept until you remove it on its node with `shoal volume rm`. To \
+         make it the volume's current data again, run `shoal volume adopt VOLUME --from NAME \
+         --node NODE`."
     );
     Ok(())
 }

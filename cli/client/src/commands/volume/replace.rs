@@ -66,7 +66,10 @@ pub(super) async fn follow_all(
     let mut others = Vec::new();
     for other in all.iter().filter(|other| other.id != volume.id) {
         if let Some((other_id, _)) = latest(other).filter(|(_, at)| Some(*at) == began) {
-            eprintln!("{}: it is moved too, because tasks need both on one node", other.name);
+            eprintln!(
+                "{}: this volume is moved too, because tasks need both volumes on one node",
+                other.name
+            );
             others.push((before.iter().find(|old| old.id == other.id).unwrap_or(other), other_id));
         }
     }
@@ -82,7 +85,8 @@ pub(super) async fn follow_all(
     Ok(ended)
 }
 
-/// The id and the start of the volume's operation, or else of its last one.
+/// Returns the id and the start time of the volume's current operation, or else of its most recent
+/// one.
 fn latest(volume: &Volume) -> Option<(&str, &str)> {
     let running = volume.operation.as_ref().map(|running| (&*running.id, &*running.started_at));
     let ended = volume.last_operation.as_ref();
@@ -99,13 +103,14 @@ pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<Vec
     for copy in volume.copies.iter().filter(is_wanted) {
         let (Some(as_of), Some(age_ms)) = (&copy.as_of, copy.age_ms) else { continue };
         eprintln!(
-            "The copy on {} is as of {}, {} ago: a failover to it loses what was written since.",
+            "The standby copy on {} is as of {}, {} ago: a failover to it loses what was written \
+             since.",
             copy.node,
             volumes::local(as_of),
             volumes::age(age_ms / 1_000)
         );
         if let Some(problem) = &copy.problem {
-            eprintln!("WARNING: the copy on {} has a problem: {problem}", copy.node);
+            eprintln!("WARNING: the standby copy on {} has a problem: {problem}", copy.node);
         }
     }
     replace(client, &volume, OperationKind::Failover, args).await

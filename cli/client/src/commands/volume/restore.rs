@@ -147,7 +147,10 @@ fn ask(restores: &Restores, is_all: bool) -> Option<Result<String>> {
     doubts.peek().filter(|_| io::stdin().is_terminal() && io::stderr().is_terminal())?;
     doubts.for_each(|doubt| eprintln!("{}", doubt.message));
     let id = if is_all { "" } else { "the id of a snapshot, " };
-    eprint!("Which is to be restored? Enter {id}`known` or `newest`, or nothing to stop: ");
+    eprint!(
+        "Which backup do you want to restore? Enter {id}`known` or `newest`, or nothing to \
+         cancel: "
+    );
     let mut answer = String::new();
     let read = io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"));
     Some(read.map(|_| answer.trim().to_owned()))
@@ -227,7 +230,7 @@ fn preference(choice: &ChoiceFlags) -> Option<Preference> {
     })
 }
 
-/// The time of `--at`, which is in the user's zone.
+/// Parses `--at`, which is given in the user's time zone.
 fn time(choice: &ChoiceFlags) -> Result<Option<String>> {
     let Some(text) = &choice.at else { return Ok(None) };
     let expected = "expected a time such as 2026-03-01T14:00, or a span such as 2h";

@@ -16,7 +16,8 @@ pub(super) async fn verify(client: &Client, args: &VolumeArg) -> Result<()> {
     if args.detach {
         return Ok(());
     }
-    interruptible(await_end(client, &volume.id, &request.id), "It disturbs no task.").await
+    interruptible(await_end(client, &volume.id, &request.id), "Running tasks are not affected.")
+        .await
 }
 
 async fn await_end(client: &Client, volume_id: &str, id: &str) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Chooses what the report says about the cluster and its objects. Pure.
+//! Selects the information about the cluster and its objects that goes into the bug report. Does no
+//! I/O.
 
 use super::text::Line;
 use shoal_wire::docker::network::Network;
@@ -42,7 +43,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// One line for each object, in the order of `rank`, which puts those in trouble first.
+/// Returns one line for each object, sorted by `rank`. Callers rank objects with problems first.
 fn ranked<T, Priority: Ord>(
     all: &[T],
     rank: impl Fn(&T) -> Priority,
@@ -239,7 +240,7 @@ pub(super) fn networks(all: &[Network]) -> Vec<Line> {
     all.iter().map(line).collect()
 }
 
-/// The newest come first.
+/// Returns one line for each event, newest first.
 pub(super) fn events(all: &[EventLine]) -> Vec<Line> {
     let line = |line: &EventLine| match line {
         EventLine::Event(it) => Some(event(it)),
@@ -256,8 +257,8 @@ fn event(event: &Event) -> Line {
     let action = event.action.split([':', ' ']).next().unwrap_or_default();
     let line = Line::new(format!("{} {} {action}", event.time, event.kind));
     let line = line.with("tone", word(&event.tone)).with_all("node", &event.node);
-    // In a node's own event, any attribute that the engine has not set for this action may be a
-    // label.
+    // For a node-local event, include only the attributes that the engine sets for this action,
+    // because any other may be a user's label.
     let keys: &[&str] = match (event.scope.as_str(), action) {
         ("swarm", _) => CLUSTER_ATTRIBUTES,
         (_, "die") => &["name", "exitCode"],

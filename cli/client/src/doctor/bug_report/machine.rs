@@ -1,4 +1,5 @@
-//! Chooses what the report says about the client, the daemon and its machine. Pure.
+//! Selects the information about the client, the daemon and its machine that goes into the bug
+//! report. Does no I/O.
 
 use super::text::Line;
 use crate::doctor::report::{Check, Finding, Report, Status};

@@ -147,7 +147,7 @@ async fn events(client: &Client, important: bool) -> Result<Vec<EventLine>> {
 async fn ask<T>(question: impl Future<Output = Result<T>>) -> Answer<T> {
     match tokio::time::timeout(ANSWER_TIMEOUT, Box::pin(question)).await {
         Ok(answer) => answer.map_err(|error| why_missing(&error)),
-        Err(_) => Err(Missing(format!("no answer came within {ANSWER_TIMEOUT:?}"))),
+        Err(_) => Err(Missing(format!("no response within {ANSWER_TIMEOUT:?}"))),
     }
 }
 
@@ -156,17 +156,21 @@ async fn ask<T>(question: impl Future<Output = Result<T>>) -> Answer<T> {
 fn why_missing(error: &CliError) -> Missing {
     let reason = match error {
         CliError::Daemon { code, .. } => match code {
-            ErrorCode::NotAManager => "only a manager knows this, and this node is not one",
-            ErrorCode::Unavailable => "the daemon can't answer now; the cluster may have no quorum",
+            ErrorCode::NotAManager => {
+                "this information is only available on a manager, and this node is not a manager"
+            }
+            ErrorCode::Unavailable => "the daemon is unavailable; the cluster may have no quorum",
             ErrorCode::PermissionDenied => "this user may not see it",
-            ErrorCode::NotFound => "the daemon is too old to tell",
-            code => return Missing(format!("the daemon answered with the error `{}`", word(code))),
+            ErrorCode::NotFound => "the daemon is too old to report this",
+            code => {
+                return Missing(format!("the daemon responded with the error `{}`", word(code)));
+            }
         },
         CliError::Connect { .. } => "the daemon can't be reached",
         CliError::NoManager(_) => "no manager can be reached",
-        CliError::WrongServer { .. } => "another server answers at the daemon's address",
+        CliError::WrongServer { .. } => "a different server responds at the daemon's address",
         CliError::Denied { .. } => "only root and the group of its socket may use the daemon",
-        _ => "no answer came that this client can read",
+        _ => "this client received no response that it can read",
     };
     Missing(reason.to_owned())
 }

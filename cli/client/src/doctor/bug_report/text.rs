@@ -7,10 +7,11 @@ use std::fmt::Display;
 const SECTION_BYTES_MAX: usize = 60 << 10;
 const VALUE_CHARS_MAX: usize = 500;
 
-/// Why a section is empty, in the client's own words.
+/// The reason why a section is empty. The text is written by the client, and never quotes a
+/// response.
 pub(super) struct Missing(pub(super) String);
 
-/// What a section is made from.
+/// The response that a section is built from, or the reason why it is missing.
 pub(super) type Answer<T> = Result<T, Missing>;
 
 /// A title, followed by fields in the form `key=value`.

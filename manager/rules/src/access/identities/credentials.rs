@@ -48,7 +48,8 @@ pub(super) fn expiry(
     if lifetime.is_zero() || lifetime > most {
         let (kind, days) = (kind.as_str(), most.as_secs() / DAY.as_secs());
         return Err(Failure::invalid(format!(
-            "every {kind} expires, after at most {days} days: choose a time between `1s` and `{days}d`"
+            "every {kind} must expire within {days} days: choose a lifetime between `1s` and \
+             `{days}d`"
         )));
     }
     Ok(Some(now.plus(lifetime)))
@@ -159,7 +160,7 @@ fn handed_in<'a>(
     found.and_then(|found| Some((&**state.identity(found.identity_id)?, found))).ok_or_else(|| {
         let way_out = match kind {
             CredentialKind::Invitation => "ask an admin to run `shoal user invite NAME` again",
-            _ => "make a new one with `shoal ui --link`",
+            _ => "create a new link with `shoal ui --link`",
         };
         let message = format!("this {} was used already, or has expired: {way_out}", kind.as_str());
         Failure::new(ErrorCode::PermissionDenied, message)
@@ -208,7 +209,7 @@ fn child(
     let parent = state.credential(parent_id).ok_or_else(gone)?;
     let identity = state.identity(parent.identity_id).ok_or_else(gone)?;
     if parent.parent.is_some() {
-        let message = "a browser's session can't make another one: run `shoal ui --link`";
+        let message = "a browser session can't create another session: run `shoal ui --link`";
         return Err(Failure::new(ErrorCode::PermissionDenied, message));
     }
     let wanted = NewCredential { kind, digest, lifetime: None, subject: login.subject };
@@ -227,8 +228,8 @@ pub fn create_link(
     Ok(child(state, parent_id, CredentialKind::Link, link, now)?.0)
 }
 
-/// Exchanges a link's code for a session. A manager generates the session, so it can only exist if
-/// this exchange created it.
+/// Exchanges a link's code for a session. If the session already exists, this is a retry and
+/// succeeds: a manager generates the session, so only this exchange can have created it.
 pub fn redeem_link(
     state: &State,
     link: &CredentialDigest,

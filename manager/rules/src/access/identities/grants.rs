@@ -12,7 +12,8 @@ const PATTERNS_MAX: usize = 100;
 pub(super) fn validate(grants: &[Grant]) -> Result<(), Failure> {
     if grants.len() > GRANTS_MAX {
         return Err(Failure::invalid(format!(
-            "an identity has at most {GRANTS_MAX} grants: name several stacks in one, or use a prefix"
+            "an identity can have at most {GRANTS_MAX} grants: list several stacks in one grant, \
+             or use a prefix"
         )));
     }
     grants.iter().try_for_each(validate_one)
@@ -31,11 +32,13 @@ fn validate_one(grant: &Grant) -> Result<(), Failure> {
             format!("the role `{role}` needs stacks: add `--stack NAME`, or `--stack '*'` for all")
         }
         Role::Viewer if has_claims => {
-            "the role `viewer` claims no host names or ports: use `--role deployer`".to_owned()
+            "the role `viewer` can't be granted host names or ports: use `--role deployer`"
+                .to_owned()
         }
         _ if stacks.len().max(hosts.len()).max(ports.len()) > PATTERNS_MAX => {
             format!(
-                "a grant has at most {PATTERNS_MAX} stacks, host names and ranges of ports each"
+                "a grant can have at most {PATTERNS_MAX} each of stacks, host names and port \
+                 ranges"
             )
         }
         Role::Viewer | Role::Deployer | Role::Admin => return Ok(()),

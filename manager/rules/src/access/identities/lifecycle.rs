@@ -30,7 +30,7 @@ pub fn named<'a>(state: &'a State, name: &str) -> Result<&'a Identity, Failure> 
     state.identity_by_name(name).ok_or_else(missing)
 }
 
-/// An identity as admins see it.
+/// Returns the view of an identity that is shown to admins.
 pub fn view(state: &State, identity: &Identity, now: Timestamp) -> IdentityView {
     let is_valid = |found: &&Credential| found.expires_at.is_none_or(|end| now < end);
     let mut valid: Vec<_> = state.credentials_by_identity(identity.id).filter(is_valid).collect();
@@ -40,7 +40,8 @@ pub fn view(state: &State, identity: &Identity, now: Timestamp) -> IdentityView 
 }
 
 /// Returns the writes that create an identity and its first credential, replacing any expired
-/// identity of the same name. An invitation is valid only as long as the login `maker`.
+/// identity of the same name. An invitation is valid only as long as `maker`, the login that
+/// created it.
 pub fn create(
     state: &State,
     request: &CreateIdentity,
@@ -110,8 +111,8 @@ fn validate_name(name: &str) -> Result<(), Failure> {
         && name.bytes().all(|byte| is_plain(byte) || b"-_.".contains(&byte));
     if !is_valid {
         return Err(Failure::invalid(format!(
-            "`{}` can't be the name of a user or token: use at most {NAME_BYTES_MAX} small letters, \
-             digits, `-`, `_` and `.`, and begin with a letter or a digit",
+            "`{}` can't be the name of a user or token: use at most {NAME_BYTES_MAX} lowercase \
+             letters, digits, `-`, `_` and `.`, and begin with a letter or a digit",
             printable(name, NAME_BYTES_MAX)
         )));
     }
@@ -125,8 +126,8 @@ fn taken(holder: &Identity) -> Failure {
     let name = &holder.name;
     let message = match holder.kind {
         IdentityKind::Person => format!(
-            "user `{name}` exists already: `shoal user invite {name}` without a role makes a link \
-             for another computer, and `shoal user grant {name}` adds a grant"
+            "user `{name}` exists already: run `shoal user invite {name}` without a role to \
+             create a link for another computer, or `shoal user grant {name}` to add a grant"
         ),
         IdentityKind::Token => format!(
             "token `{name}` exists already: choose another name, or remove it with `shoal token rm \
@@ -140,8 +141,8 @@ fn taken(holder: &Identity) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, message)
 }
 
-/// Returns the writes that give a person a new invitation, which is valid only as long as the login
-/// `maker`. Any earlier invitation stops working.
+/// Returns the writes that give a person a new invitation, which is valid only as long as `maker`,
+/// the login that created it. Any earlier invitation stops working.
 pub fn invite_again(
     state: &State,
     name: &str,
@@ -178,7 +179,8 @@ pub(crate) fn change_grants(
     }))
 }
 
-/// The store removes the credentials in the same entry.
+/// Returns the action that removes an identity. The store removes its credentials in the same
+/// entry.
 pub const fn removal(id: IdentityId) -> StoreAction {
     StoreAction::Remove { key: ObjectKey::Identity(id), version: None }
 }

@@ -1,5 +1,4 @@
-//! Making, changing and expiring identities and their credentials. See
-//! docs/reference/identities.md.
+//! Creates, updates and expires identities and their credentials. See docs/reference/identities.md.
 
 pub mod credentials;
 pub mod grants;

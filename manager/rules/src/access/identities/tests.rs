@@ -1,4 +1,4 @@
-//! Identities and credentials in a store of their own.
+//! Tests identities and credentials against a standalone store.
 
 use super::credentials::{self, DAY};
 use super::grants::{changed, keeps_roles};
@@ -37,7 +37,7 @@ fn certificate(text: &str) -> CredentialDigest {
 }
 
 impl World {
-    /// Has the person `anna`, with the invitation `first`.
+    /// Creates a store that contains the person `anna` and her invitation `first`.
     fn new() -> Self {
         let now = Timestamp::from_seconds(1_800_000_000);
         let mut world = Self { state: State::new(), now, index: 0 };
@@ -228,8 +228,8 @@ fn trade_can_be_repeated_only_for_a_short_time() {
     assert_eq!(world.refusal(laptop), None);
 }
 
-/// The token `ci` is an admin for an hour, and its browser has made the invitation `second` for
-/// `anna`.
+/// Sets up a token `ci` that is an admin and expires in an hour. Its browser session has created
+/// the invitation `second` for `anna`.
 fn invited_by_admin() -> (World, CredentialDigest) {
     let mut world = World::new();
     let token = world.token("token", DAY / 24);

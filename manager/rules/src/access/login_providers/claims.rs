@@ -29,10 +29,10 @@ const UNRELIABLE: &[&str] = &[
     "typ",
 ];
 
-/// What the claims of one CI system mean.
+/// The names and meanings of the token claims of one CI system.
 struct Vocabulary {
-    /// The claims with the numeric ids of a repository and its owner. Unlike ids, their names can
-    /// be taken over by somebody else.
+    /// The claims that contain the numeric ids of a repository and its owner. Unlike an id, the
+    /// name of a repository or owner can be taken over by somebody else.
     ids: [&'static str; 2],
     /// The claim that says what started the job.
     trigger: &'static str,
@@ -80,15 +80,16 @@ pub(super) fn check(purpose: &Purpose, required: &Required) -> Result<(), Failur
             return Ok(());
         }
         return Err(Failure::invalid(
-            "these claims do not say who may log in, or people can choose them for themselves: add \
-             `--subject`, or the whole value of a claim that the provider controls, such as `groups`",
+            "these claims do not identify who may log in, or users can set them themselves: add \
+             `--subject`, or the exact value of a claim that the provider controls, such as \
+             `groups`",
         ));
     };
     if required.contains_key(*own) || required.contains_key(*owner) {
         return Ok(());
     }
     Err(Failure::invalid(format!(
-        "a name can be transferred to somebody else, so a CI user needs a numeric id: add \
+        "a CI user needs a numeric id, because a name can be transferred to somebody else: add \
          `--claim {own}=NUMBER` or `--claim {owner}=NUMBER`"
     )))
 }
@@ -107,7 +108,7 @@ fn check_one(purpose: &Purpose, name: &str, value: &str) -> Result<(), Failure> 
     let problem = if is_id && !value.bytes().all(|byte| byte.is_ascii_digit()) {
         "must be a number"
     } else if is_exact && value.contains('*') {
-        "can't have a `*`: give its whole value"
+        "can't contain a `*`: specify its exact value"
     } else if start.is_empty() || start.contains('*') {
         "can have a `*` only at its end, after some text"
     } else {

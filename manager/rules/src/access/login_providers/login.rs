@@ -82,16 +82,16 @@ fn identity<'a>(
             let mut names: Vec<_> = several.iter().map(|(user, _)| user.name.as_str()).collect();
             names.sort_unstable();
             Err(refusal(format!(
-                "this login fits several users ({}): choose one with `shoal user login --as NAME`, \
-                 or ask an admin to remove one",
+                "this login matches several users ({}): choose one with `shoal user login --as \
+                 NAME`, or ask an admin to remove one",
                 names.join(", ")
             )))
         }
     }
 }
 
-/// Repeats only what the token itself says, so an unauthenticated client learns nothing about the
-/// users.
+/// Returns the error for a token that matches no identity. It repeats only the token's own claims,
+/// so an unauthenticated client learns nothing about the users.
 fn unknown(provider: &Provider, claims: &Claims, wanted: Option<&str>) -> Failure {
     let flag = |(name, value): (&str, &str)| {
         let value = printable(value, VALUE_CHARS_MAX);
@@ -104,8 +104,8 @@ fn unknown(provider: &Provider, claims: &Claims, wanted: Option<&str>) -> Failur
         claims::telling(&provider.spec.purpose, claims).into_iter().map(flag).collect();
     let nobody = if wanted.is_some() { "no user of that name" } else { "no user" };
     refusal(format!(
-        "{nobody} fits this login: an admin can add one with `shoal user add NAME --provider {}{flags} \
-         --role ROLE --stack STACK`",
+        "{nobody} matches this login: an admin can add one with `shoal user add NAME --provider \
+         {}{flags} --role ROLE --stack STACK`",
         provider.spec.name
     ))
 }

@@ -24,8 +24,8 @@ const AUTHORITIES_BYTES_MAX: usize = 32 << 10;
 const JOB_LOGIN_MAX: Duration = Duration::from_secs(6 * 3600);
 const PERSON_LOGIN_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The write that adds a provider or replaces its settings. `None` if an earlier attempt has done
-/// that.
+/// Returns the write that adds a provider or replaces its settings, or `None` if an earlier attempt
+/// has already done so.
 pub fn add(state: &State, request: &AddProvider) -> Result<Option<StoreAction>, Failure> {
     let spec = ProviderSpec::clone(&request.spec);
     validate(&spec)?;
@@ -36,11 +36,12 @@ pub fn add(state: &State, request: &AddProvider) -> Result<Option<StoreAction>, 
             ErrorCode::AlreadyExists,
             format!("provider `{name}` exists already: choose another name, or add `--replace`"),
         )),
-        // The provider's users were added for the subjects of one issuer, and checked by the rules
-        // of one purpose, so neither may change.
+        // Neither the issuer nor the purpose may change: the provider's users were added for that
+        // issuer's subjects, and their rules were validated for that purpose.
         Some(old) if old.spec.issuer != spec.issuer || system(&old.spec) != system(&spec) => {
             Err(Failure::precondition(format!(
-                "provider `{name}` can't get another issuer or type: add a provider with another name"
+                "the issuer and type of provider `{name}` can't be changed: add a provider with \
+                 another name"
             )))
         }
         Some(old) => {
@@ -65,7 +66,7 @@ fn check_space(state: &State, spec: &ProviderSpec) -> Result<(), Failure> {
     let is_rival = |old: &ProviderSpec| old.issuer == spec.issuer && system(old).is_some();
     match state.providers().find(|old| system(spec).is_some() && is_rival(&old.spec)) {
         Some(old) => Err(Failure::precondition(format!(
-            "provider `{}` has this issuer already: add the users of these jobs to it",
+            "provider `{}` has this issuer already: add the CI users to that provider",
             old.spec.name
         ))),
         None => Ok(()),
@@ -84,13 +85,14 @@ fn validate(spec: &ProviderSpec) -> Result<(), Failure> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
         return Err(Failure::invalid(format!(
-            "the name of a provider needs 1 to {NAME_BYTES_MAX} small letters, digits and `-`"
+            "the name of a provider must consist of 1 to {NAME_BYTES_MAX} lowercase letters, \
+             digits and `-`"
         )));
     }
     let is_url = issuer.starts_with("https://") && shoal_http::parse_url(issuer).is_ok();
     let known = match issuer.as_str() {
         GITLAB_ISSUER => Some(CiSystem::GitLab),
-        // An enterprise can have an issuer of its own below this one.
+        // Match by prefix, because a GitHub enterprise can have its own issuer URL under GitHub's.
         other => other.starts_with(GITHUB_ISSUER).then_some(CiSystem::GitHub),
     };
     let problem = match purpose {
@@ -101,11 +103,12 @@ fn validate(spec: &ProviderSpec) -> Result<(), Failure> {
             "its `--ca` is too large: give only the CA certificate of this provider"
         }
         Purpose::Jobs(system) if known.is_some_and(|known| known != *system) => {
-            "anybody can get a token from this issuer: use `--type github` or `--type gitlab`, \
-             whichever it is"
+            "anybody can get a token from this issuer: use the matching type, `--type github` or \
+             `--type gitlab`"
         }
         Purpose::People(client) if !is_valid_client(client) => {
-            "it needs `--client-id`; that, the secret and each scope must be short and printable"
+            "`--client-id` is required; the client id, the secret and each scope must be short \
+             and printable"
         }
         Purpose::Jobs(_) | Purpose::People(_) => return Ok(()),
     };
@@ -137,8 +140,8 @@ pub fn removal_warning(state: &State, id: ProviderId, now: Timestamp) -> Option<
     let own = users(state, id).filter(|(user, _)| is_admin(user)).count();
     let all = state.identities().filter(|user| is_admin(user)).count();
     (own > 0 && own == all).then(|| {
-        "the last admins were users of this provider, so no login has the role `admin` now: to get \
-         one, run `shoal user invite NAME --role admin` on a manager"
+        "no login has the role `admin` now, because the last admins were users of this provider; \
+         to create an admin, run `shoal user invite NAME --role admin` on a manager"
             .to_owned()
     })
 }

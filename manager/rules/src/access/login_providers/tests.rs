@@ -1,4 +1,4 @@
-//! Providers, their users and logins in a store of their own.
+//! Tests providers, their users and logins against a standalone store.
 
 use super::{login, settings};
 use crate::Failure;
@@ -149,7 +149,7 @@ impl World {
         Ok(())
     }
 
-    /// A login with a new token of the first provider.
+    /// Returns a login request with a new token from the first provider.
     fn request(&self, pairs: &[(&str, &str)]) -> LogInByProvider {
         let mut claims = Claims::default();
         for &(name, value) in pairs {

@@ -24,10 +24,10 @@ const GLOBAL_TASKS_MAX: u64 = 10;
 /// The footprints of stacks, by their names.
 pub(super) type Footprints<'a> = BTreeMap<&'a str, Footprint>;
 
-/// A state, together with what its pending deployments may still add.
+/// A state of the store, together with the objects that its pending deployments may still add.
 pub(super) struct Census<'a> {
     state: &'a State,
-    /// The specs that each service has or may get, by its stack and its name.
+    /// The current and possible future specs of each service, keyed by stack and service name.
     specs: BTreeMap<(Option<&'a str>, &'a str), Vec<&'a ServiceSpec>>,
     /// The secrets and configs that deployments are about to write.
     coming: BTreeMap<(SecretKind, &'a str), SecretContent<'a>>,
@@ -274,8 +274,8 @@ fn coming_kind(state: &State, part: &StackPart) -> Option<Measure> {
     }
 }
 
-/// A part records its original size, because it drops its secret's data once the secret has been
-/// written.
+/// Returns the counted size of a deployment part. The part records its original size, which is not
+/// used once the part's secret has been written and its data dropped.
 fn part_bytes(part: &StackPart) -> u64 {
     let has_shrunk =
         matches!(part.item.content, Content::Secret(_)) && !part.item.has_secret_data();

@@ -51,8 +51,8 @@ impl Measure {
             Self::TaskFileBytes => (64 * MIB, "bytes of mounted secrets and configs"),
             Self::NetworkBytes => (
                 4 * MIB,
-                "bytes of network state (each route carries its users and pages, and each task \
-                 its aliases)",
+                "bytes of network state (including the users and pages of each route, and the \
+                 aliases of each task)",
             ),
         }
     }

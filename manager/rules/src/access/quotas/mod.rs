@@ -24,14 +24,14 @@ use shoal_model::{ServiceSpec, Timestamp};
 use shoal_store::State;
 use std::cell::LazyCell;
 
-/// The maximum number of bytes of network state in the cluster. A service's routes must reach a
-/// node in one frame of 32 MiB, and all names must reach the node's resolver in one too.
+/// The maximum number of bytes of network state in the cluster. A service's routes are sent to a
+/// node in a single frame of 32 MiB, and so is the list of all names for the node's resolver.
 const NETWORK_BYTES_MAX: u64 = 24 << 20;
 /// Deployers can grow the cluster's network state only to this size, which leaves the rest of
 /// `NETWORK_BYTES_MAX` to admins.
 const TEAM_NETWORK_BYTES_MAX: u64 = 20 << 20;
-/// The number of quotas that the pattern `*` gets. It also covers colleagues' stacks, and one of
-/// those must not be able to exhaust it.
+/// How many times the normal quota the pattern `*` gets. That pattern also covers colleagues'
+/// stacks, and a single stack must not be able to exhaust its quota.
 const SHARES_OF_ALL_STACKS: u64 = 4;
 
 /// Checks the writes of a request. `deployer` is `None` for an admin.
@@ -65,20 +65,22 @@ pub fn check(before: &State, after: &State, deployer: Option<&Access>) -> Result
     }
     let (_, words) = Measure::NetworkBytes.share();
     let text = format!(
-        "the cluster would have over {most} {words}, which can't be delivered to its nodes: make \
-         the secrets of `basic-auth` and the pages smaller, or use fewer routes or aliases"
+        "the cluster would have over {most} {words}, which is too much to send to its nodes: make \
+         the `basic-auth` secrets and the pages smaller, or use fewer routes or aliases"
     );
     Err(Failure::new(ErrorCode::ResourceExhausted, text))
 }
 
-/// The name of the service with the most network state, if the cluster has too much of that.
+/// Returns the name of the service with the most network state, if the cluster's network state
+/// exceeds its limit.
 pub fn undeliverable_service(state: &State) -> Option<&str> {
     let all = Census::of(state).network_bytes();
     let (name, _) = all.iter().max_by_key(|(_, bytes)| **bytes)?;
     (all.values().sum::<u64>() > NETWORK_BYTES_MAX).then_some(*name)
 }
 
-/// A stack may grow while one of the caller's patterns for it has quota left.
+/// Checks a deployer's quotas. A stack may grow as long as one of the caller's patterns that match
+/// it has quota left.
 fn check_shares(before: &State, after: &Census<'_>, access: &Access) -> Result<(), Failure> {
     let grants = access.grants().iter().filter(|grant| grant.role == Role::Deployer);
     let patterns: Vec<&StackPattern> = grants.flat_map(|grant| &grant.stacks).collect();
@@ -101,7 +103,7 @@ fn check_shares(before: &State, after: &Census<'_>, access: &Access) -> Result<(
     Ok(())
 }
 
-/// How much the stacks of one pattern use of one measure.
+/// The quota usage of the stacks that match one pattern, for one measure.
 struct Share<'a> {
     pattern: &'a StackPattern,
     measure: Measure,
@@ -122,11 +124,14 @@ impl<'a> Share<'a> {
         let (pattern, (_, words)) = (pattern.as_str(), measure.share());
         let excess = format!("would have {used} {words}, and a deployer's quota is {most}");
         let text = if pattern == stack {
-            format!("stack `{stack}` {excess}: use less, or let an admin make this change")
+            format!(
+                "stack `{stack}` {excess}: reduce the usage, or ask an admin to make this change"
+            )
         } else {
             format!(
-                "the stacks `{pattern}` {excess}: use less, or an admin can give this stack \
-                 its own quota with `shoal user grant {user} --role deployer --stack {stack}`"
+                "the stacks `{pattern}` {excess}: reduce the usage, or ask an admin to give this \
+                 stack its own quota with `shoal user grant {user} --role deployer --stack \
+                 {stack}`"
             )
         };
         Failure::new(ErrorCode::ResourceExhausted, text)

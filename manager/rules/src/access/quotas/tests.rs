@@ -1,4 +1,4 @@
-//! Shares and the bound on the network state, at their edges.
+//! Tests quotas and the limit on network state at their boundaries.
 
 use super::{check, undeliverable_service};
 use shoal_model::access::{Access, Grant, Role};
@@ -38,7 +38,7 @@ fn a_secret_counts_for_each_route_that_carries_it() {
     assert_eq!(refusal_of(&State::new(), &small, "shop"), None);
     assert!(refusal_of(&small, &medium, "shop").unwrap().contains("network state"));
     assert_eq!(refusal_of(&small, &medium, ""), None);
-    assert!(refusal_of(&small, &large, "").unwrap().contains("can't be delivered"));
+    assert!(refusal_of(&small, &large, "").unwrap().contains("too much to send"));
     assert_eq!(refusal_of(&large, &with_users(guarded(), 300_000), "shop"), None);
     assert_eq!([&medium, &large].map(undeliverable_service), [None, Some("shop_web")]);
 }
@@ -54,7 +54,8 @@ fn routes_count_for_as_long_as_a_rollback_may_bring_them_back() {
     }
 }
 
-/// For a deployer of these patterns, or for an admin if there are none.
+/// Returns the refusal of the change for a deployer with these stack patterns, or for an admin if
+/// `patterns` is empty.
 fn refusal_of(before: &State, after: &State, patterns: &str) -> Option<String> {
     let stacks = patterns.split_whitespace().map(|pattern| pattern.parse().unwrap()).collect();
     let access = Access::new("dan", [Grant::new(Role::Deployer, stacks)]);

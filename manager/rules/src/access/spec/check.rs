@@ -1,5 +1,5 @@
-//! Collects the refusals of one request, and has the rules for names and labels, which all kinds of
-//! objects share.
+//! Collects the refusals of one request. Also contains the rules for names and labels, which apply
+//! to all kinds of objects.
 
 use super::neighbours::Neighbours;
 use crate::Failure;
@@ -24,7 +24,7 @@ const DENIED: &str = "permission denied: ";
 /// version.
 const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
 
-/// Why specs are checked.
+/// The context in which specs are checked.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
     /// The specs are requested by a deployer, or by the leader on a deployer's behalf.
@@ -45,9 +45,9 @@ pub(crate) struct Check<'a> {
     pub(super) declared_networks: BTreeMap<NetworkId, String>,
     /// How many of the request's networks do not exist yet.
     pub(super) new_networks: usize,
-    /// The leader drops the backups that a preview declares.
+    /// Whether the stack is a preview. The leader drops the backups that a preview declares.
     pub(super) is_preview: bool,
-    /// An admin has built or looked up the images of the services.
+    /// Whether any image is accepted, because an admin has built or resolved the services' images.
     pub(super) takes_any_image: bool,
     /// The source location and the object, used as the prefix of each refusal.
     pub(super) place: String,
@@ -55,8 +55,8 @@ pub(crate) struct Check<'a> {
     pub(super) refusals: Vec<String>,
     /// Whether any refusal suggests a command with which an admin can allow the setting.
     has_remedy: bool,
-    /// Specs that the stack had until now. Their routes and ports need no grant, unless another
-    /// stack has them.
+    /// The stack's previous specs. Their routes and ports need no grant, unless another stack uses
+    /// them.
     pub(super) inherited: Vec<&'a ServiceSpec>,
     /// Set for an automatic rollback: the refusals that also apply to the service's current spec.
     /// They do not block the rollback.
@@ -67,7 +67,7 @@ pub(crate) struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    /// For a request of a caller that is a deployer of `stack`.
+    /// Creates a check for a request from a deployer of `stack`.
     pub(crate) fn new(state: &'a State, access: &'a Access, stack: &'a str) -> Self {
         Self::on(Occasion::Request(access), state, stack)
     }
@@ -93,7 +93,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Says that the request creates the stack as a preview.
+    /// Records that the request creates the stack as a preview.
     pub(crate) const fn creates_preview(&mut self) {
         self.is_preview = true;
     }
@@ -128,8 +128,9 @@ impl<'a> Check<'a> {
         let prefixes = own.filter(|own| own.as_str().ends_with('*') && own.as_str() != "*");
         let prefix = prefixes.max_by_key(|own| own.as_str().len())?;
         Some(format!(
-            "\nThat covers only this preview. For all of them, put '{prefix}' in place of the stack's name, and a \
-             wildcard such as '*.preview.example.com' in place of a host name."
+            "\nThat command covers only this preview. To cover all previews, replace the stack's \
+             name with '{prefix}', and any host name with a wildcard such as \
+             '*.preview.example.com'."
         ))
     }
 
@@ -163,7 +164,8 @@ impl<'a> Check<'a> {
         self.has_remedy = false;
     }
 
-    /// Refuses what no grant or exception allows. `what` completes "only an admin can".
+    /// Refuses a setting that no grant or exception can allow, if `is_set` is true. `what`
+    /// completes the sentence "only an admin can".
     pub(super) fn admins_only(&mut self, is_set: bool, field: &str, what: impl Display) {
         if is_set {
             self.refuse(field, format_args!("only an admin can {what}"));
@@ -245,8 +247,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Refuses the reserved labels other than the `harmless` ones, unless the object `has` them
-    /// already.
+    /// Refuses reserved labels, except for those in `harmless` and those that the object already
+    /// `has`.
     pub(super) fn labels(
         &mut self,
         field: &str,

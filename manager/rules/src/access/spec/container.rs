@@ -1,4 +1,5 @@
-//! The containers of a service: what they may do on their nodes.
+//! Checks the container settings of a service, which decide what its containers may do on their
+//! nodes.
 
 use super::check::Check;
 use crate::access::images;
@@ -27,8 +28,8 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "SYS_CHROOT",
 ];
 
-/// The sysctls that a deployer may set. They tune the container's own sockets. Others forward
-/// packets, or take memory that no limit counts.
+/// The sysctls that a deployer may set. They only tune the container's own sockets. Other sysctls
+/// can enable packet forwarding, or use memory that no limit accounts for.
 const SYSCTLS: [&str; 13] = [
     "kernel/shm_rmid_forced",
     "net/core/somaxconn",
@@ -66,9 +67,9 @@ const ULIMITS: [&str; 14] = [
 
 const CPU_SHARES_DEFAULT: u16 = 1_024;
 
-/// The log drivers that a deployer may choose. The others make the daemon connect to an address or
-/// a socket of the node, and read files there. An empty name is the node's default, so the options
-/// are checked whatever the name is.
+/// The log drivers that a deployer may choose. Other drivers make the daemon connect to an address
+/// or a socket on the node, and read the node's files. An empty name selects the node's default
+/// driver, so the options are checked regardless of the name.
 const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
 const LOG_OPTIONS: [&str; 10] = [
     "compress",
@@ -87,7 +88,7 @@ impl Check<'_> {
     /// Checks a `svc run` command. All other settings come from its service, which satisfies the
     /// allowlist unless the stack is locked.
     pub(crate) fn one_off(&mut self, spec: &OneOffSpec) {
-        // All of these act inside of the container.
+        // All of these settings only affect the inside of the container.
         let OneOffSpec {
             args: _,
             entrypoint: _,
@@ -165,15 +166,17 @@ impl Check<'_> {
         sysctls.keys().for_each(|key| self.sysctl(key));
         cap_add.iter().for_each(|name| self.capability(name));
         ulimits.iter().for_each(|limit| self.ulimit(limit));
-        let what = "make the kernel kill other processes first: use 0 or more";
+        let what = "set a negative OOM score adjustment, which makes the kernel kill other \
+             processes first: use 0 or more";
         self.admins_only(*oom_score_adj < 0, "OomScoreAdj", what);
-        let what = "give a container more than the usual weight of 1024";
+        let what = "give a container more than the default of 1024 CPU shares";
         self.admins_only(*cpu_shares > CPU_SHARES_DEFAULT, "Shoal.CpuShares", what);
         let what = "change the profiles of seccomp and AppArmor, or other security options";
         self.admins_only(!security_options.is_empty(), "Privileges", what);
         self.admins_only(*privileged, "Shoal.Privileged", "run a privileged container");
         self.admins_only(!devices.is_empty(), "Shoal.Devices", "give a container a device");
-        let what = "open the cloud's metadata service, which has the node's credentials";
+        let what =
+            "allow access to the cloud's metadata service, which exposes the node's credentials";
         self.admins_only(*cloud_metadata, "Shoal.CloudMetadata", what);
     }
 
@@ -222,7 +225,8 @@ impl Check<'_> {
     }
 }
 
-/// A health check runs inside the container, and DNS queries are sent from inside it too.
+/// Allows any health check and DNS settings, because health checks run inside the container and DNS
+/// queries are sent from inside it.
 const fn inside_only(healthcheck: Option<&Healthcheck>, dns: &DnsConfig) {
     let DnsConfig { nameservers: _, search: _, options: _ } = dns;
     let (None

@@ -40,7 +40,7 @@ pub(crate) fn beyond_deployer(
     (!check.refusals.is_empty()).then(|| check.refusals.join("\n"))
 }
 
-/// The services among `items` that would lock the stack, each with its first reason.
+/// Returns the services among `items` that would lock the stack, each with the first reason why.
 pub(crate) fn privileged<'a>(
     state: &State,
     stack: &str,
@@ -74,7 +74,8 @@ pub fn drop_void_stamps(state: &State, stack: &str, versions: &mut [StackVersion
     let mut seen = BTreeSet::new();
     let mut void = BTreeSet::new();
     for version in versions {
-        // Later versions only repeat the source hashes of the images that they keep.
+        // Evaluate each source hash only in the first version that has it. Later versions just
+        // repeat the hashes of the images that they keep.
         for stamp in &version.release.stamps {
             if seen.insert(stamp.clone()) && deployer_of(version).is_some_and(is_void) {
                 void.insert(stamp.clone());
@@ -88,7 +89,7 @@ fn deployer_of(version: &StackVersion) -> Option<IdentityId> {
     version.author.as_ref()?.deployer
 }
 
-/// An identity that is gone has no rights.
+/// Returns the rights of an identity. A deleted identity has none.
 fn rights(state: &State, id: Option<IdentityId>) -> Access {
     id.and_then(|id| state.identity(id)).map_or_else(Access::stranger, |it| it.access())
 }

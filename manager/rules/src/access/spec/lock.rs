@@ -25,7 +25,8 @@ pub(crate) fn unlocked(state: &State, stack: &str) -> Result<(), Failure> {
     outcome(&check)
 }
 
-/// The locked stacks among those that `access` may deploy, each with its first reason.
+/// Returns the locked stacks among those that `access` may deploy, each with the first reason why
+/// it is locked.
 pub fn locked_stacks(state: &State, access: &Access) -> Vec<LockedStack> {
     let mut names: BTreeSet<&str> = state.stacks().map(|stack| stack.name.as_str()).collect();
     names.extend(state.services().filter_map(|service| service.stack()));

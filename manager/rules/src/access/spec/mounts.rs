@@ -29,7 +29,7 @@ impl Check<'_> {
             MountKind::Tmpfs { size_bytes: _, mode: _ } => {}
             MountKind::Bind { source, propagation } => {
                 let is_private = PROPAGATIONS.contains(&propagation.as_str());
-                let what = format_args!("give a bind the propagation `{propagation}`");
+                let what = format_args!("set the propagation `{propagation}` on a bind mount");
                 self.admins_only(!is_private, FIELD, what);
                 self.admins_only(!subpath.is_empty(), FIELD, "give a bind a subpath");
                 let only_reads = match submounts {
@@ -41,7 +41,7 @@ impl Check<'_> {
             MountKind::Volume { name, driver, options, labels, no_copy: _ } => {
                 let what = format_args!("use the volume driver `{driver}`");
                 self.admins_only(!sharing::is_local_driver(driver), FIELD, what);
-                let what = "give a volume's driver options, which can mount any path or disk";
+                let what = "set a volume's driver options, which can mount any path or disk";
                 self.admins_only(!options.is_empty(), FIELD, what);
                 let harmless = [sharing::LABEL, PREVIEW_LABEL, PATH_LABEL];
                 self.labels("Mounts.VolumeOptions.Labels", labels, None, &harmless);
@@ -62,7 +62,7 @@ impl Check<'_> {
             return;
         }
         let access = if read_only { "read" } else { "write" };
-        let problem = format!("the stack may not {access} `{path}` of its nodes");
+        let problem = format!("the stack may not {access} the host path `{path}`");
         self.require_allowed(&Allowed::Bind { path, read_only }, FIELD, problem);
     }
 }

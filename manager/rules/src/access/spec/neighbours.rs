@@ -1,4 +1,4 @@
-//! What a check needs to know of other stacks.
+//! Information about other stacks that a spec check needs.
 //!
 //! Each piece of information is computed lazily, from the check's single state. So a large
 //! deployment scans the store once, and a change without volumes usually does not scan it at all.
@@ -34,8 +34,8 @@ pub(super) struct Volumes<'a> {
 struct Mounts {
     /// The names that have no placeholder.
     names: BTreeSet<String>,
-    /// For the volume names that have a placeholder: the text before it, if that is named after the
-    /// stack.
+    /// For each volume name with a placeholder, the text before the placeholder, if that text is
+    /// named after the stack.
     starts: BTreeSet<String>,
 }
 
@@ -158,7 +158,7 @@ impl Mounts {
     }
 }
 
-/// The networks of the tasks, each with their aliases in it.
+/// Returns the networks that the tasks attach to, each with the tasks' aliases in that network.
 pub(super) fn attachments(task: &TaskSpec) -> impl Iterator<Item = (NetworkId, &Vec<String>)> {
     let overlays = task.networks.iter().map(|network| (network.network_id, &network.aliases));
     overlays.chain(task.local_networks.iter().map(|network| (network.network_id, &network.aliases)))

@@ -14,12 +14,12 @@ use std::rc::Rc;
 
 const FIELD: &str = "Networks";
 
-/// The options that an overlay acts on.
+/// The driver options that have an effect on an overlay network.
 const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
 
-/// Maximum number of overlay networks in the default pool up to which a deployer can create more.
-/// Each gets the lowest free subnet, so without a limit a deployer could obtain any subnet in the
-/// pool.
+/// A deployer can create an overlay network in the default pool only while the total stays within
+/// this number. Each network gets the lowest free subnet, so without a limit a deployer could
+/// obtain any subnet in the pool.
 pub(super) const DEFAULT_POOL_NETWORKS_MAX: usize = 250;
 
 impl Check<'_> {
@@ -73,12 +73,12 @@ impl Check<'_> {
             self.attachment(*network_id);
             has_options |= !options.is_empty();
         }
-        self.admins_only(has_options, FIELD, "set options of a task's interface");
+        self.admins_only(has_options, FIELD, "set options on a task's network interface");
     }
 
-    /// A DNS name must not capture traffic meant for another stack or for the internet. This also
-    /// applies in the stack's own networks, since an admin can add other stacks to any network
-    /// later.
+    /// Checks a service's DNS names, which must not capture traffic meant for another stack or for
+    /// the internet. This also applies in the stack's own networks, since an admin can add other
+    /// stacks to any network later.
     pub(super) fn names_in_networks(&mut self, spec: &ServiceSpec) {
         if self.caller().is_none() {
             return;
@@ -113,7 +113,8 @@ impl Check<'_> {
         }
     }
 
-    /// `shared` is the network, if other stacks are in it now.
+    /// Checks one DNS name of `service` in a network. `shared` is that network if other stacks
+    /// currently use it.
     fn name_in_network(
         &mut self,
         field: &str,
@@ -131,13 +132,13 @@ impl Check<'_> {
             || (name.contains('_')
                 && self.state.services_by_dns_name(name).into_iter().any(is_foreign));
         let problem = if name.contains(['.', '{']) {
-            format!("`{name}` could stand for a host elsewhere: use no dot and no placeholder")
-        } else if !is_own && (shared.is_some() || name.contains('_')) {
             format!(
-                "`{name}` could stand for another stack's service: it must begin with `{stack}_`"
+                "`{name}` could shadow an external host: use a name without dots or placeholders"
             )
+        } else if !is_own && (shared.is_some() || name.contains('_')) {
+            format!("`{name}` could shadow another stack's service: it must begin with `{stack}_`")
         } else if is_taken {
-            format!("another stack answers to `{name}`: choose another name")
+            format!("another stack already uses the name `{name}`: choose another name")
         } else {
             return;
         };
@@ -150,8 +151,8 @@ impl Check<'_> {
         self.neighbours.names_in(id, |service| self.is_foreign(service.stack()))
     }
 
-    /// Records the name for a network's id. The first declaration of an id wins, because a
-    /// deployment finds the network by that one.
+    /// Records the name for a network's id. The first declaration of an id wins, because that is
+    /// the declaration that a deployment uses to find the network.
     fn declare_network(&mut self, id: NetworkId, name: &str) {
         self.begin("network", name);
         self.declared_networks.entry(id).or_insert_with(|| name.to_owned());
@@ -175,16 +176,16 @@ impl Check<'_> {
         let has = stored.map(|stored| &stored.spec);
         self.stack_label(labels);
         self.labels("Labels", labels, has.map(|has| &has.labels), &[]);
-        self.admins_only(*ingress, "Ingress", "create the network of published ports");
+        self.admins_only(*ingress, "Ingress", "create the ingress network");
         let is_new = local.is_some() && has.is_none_or(|has| has.local != *local);
-        self.admins_only(is_new, "Driver", "create a network of the nodes: use `overlay`");
+        self.admins_only(is_new, "Driver", "create a node-local network: use `overlay`");
         self.addresses(name, ipam);
         self.network_options(options, has.map(|has| &has.options));
     }
 
-    /// A subnet shadows any machines with the same addresses for the whole cluster, and its tasks
-    /// can impersonate them. That is true within the address pools too, so a deployer may only
-    /// specify the subnets that the network already has.
+    /// Allows a deployer to specify only the subnets that the network already has. A subnet shadows
+    /// any machines with the same addresses for the whole cluster, and its tasks can impersonate
+    /// those machines. That is true within the address pools too.
     fn addresses(&mut self, name: &str, ipam: &[IpamConfig]) {
         let stored = self.state.network_by_name(name).filter(|_| self.may_use_network(name));
         let is_kept = |config: &IpamConfig| {
@@ -203,8 +204,8 @@ impl Check<'_> {
     }
 
     /// Counts a new network against `DEFAULT_POOL_NETWORKS_MAX`. Only the default address pool has
-    /// that limit, because it also covers offices and VPNs. Pools that an admin has chosen are
-    /// meant for the cluster.
+    /// that limit, because its range also includes addresses used by offices and VPNs. Pools that
+    /// an admin has chosen are meant for the cluster.
     fn count_new_network(&mut self) {
         self.new_networks += 1;
         let state = self.state;
@@ -228,8 +229,9 @@ impl Check<'_> {
 
     fn attachment(&mut self, id: NetworkId) {
         let stored = self.state.network(id);
-        // The name of a declaration has been checked, but its id counts for as long as no network
-        // has that name.
+        // If the id belongs to a stored network, check that network even if the request declares
+        // the id. Only the declaration's name has been checked, but its id is used as long as no
+        // network has that name.
         let is_usable = match stored {
             Some(stored) => self.may_use_network(&stored.spec.name),
             None => self.is_stored() || self.declared_networks.contains_key(&id),
@@ -258,8 +260,8 @@ impl Check<'_> {
         }
     }
 
-    /// A node-local network can give access to the nodes' LAN, so it needs an exception even if an
-    /// admin created it for the stack.
+    /// Whether the stack may use the named network. A node-local network can give access to the
+    /// nodes' LAN, so it needs an exception even if an admin created it for the stack.
     fn may_use_network(&self, name: &str) -> bool {
         let stored = self.state.network_by_name(name);
         let is_overlay = stored.is_none_or(|stored| stored.spec.local.is_none());

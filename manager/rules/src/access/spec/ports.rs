@@ -1,4 +1,5 @@
-//! Published ports: only those of a grant, or those that the stack has already.
+//! Checks published ports. A deployer may publish only granted ports, or ports that the stack
+//! already has.
 
 use super::check::Check;
 use shoal_model::access::Access;
@@ -6,7 +7,7 @@ use shoal_model::spec::{EndpointMode, EndpointSpec, PortConfig, Protocol, Publis
 
 const FIELD: &str = "EndpointSpec.Ports";
 
-/// The proxies listen here for the routes of all stacks.
+/// The ports on which the proxies listen for the routes of all stacks.
 const ROUTE_PORTS: [u16; 2] = [80, 443];
 
 impl Check<'_> {
@@ -31,7 +32,8 @@ impl Check<'_> {
             } else if !self.is_rollback() {
                 let target = port.target;
                 let problem = format_args!(
-                    "port {target} has no published number: choose one that you are granted"
+                    "port {target} has no published port: specify a port that you have been \
+                     granted"
                 );
                 self.refuse(FIELD, problem);
             }
@@ -71,7 +73,10 @@ impl Check<'_> {
         } else if self.is_port_of_nodes(*published) {
             self.refuse(FIELD, format_args!("the nodes use port {published}: choose another"));
         } else if publishers.iter().any(|other| self.is_foreign(other.stack())) {
-            self.refuse(FIELD, format_args!("another stack has port {published}: choose another"));
+            self.refuse(
+                FIELD,
+                format_args!("another stack publishes port {published}: choose another"),
+            );
         }
     }
 

@@ -34,7 +34,8 @@ impl Check<'_> {
             error_pages,
             labels,
             partial_segment,
-            // These change only the route's own requests and responses, as its tasks could.
+            // These options only affect the route's own requests and responses, which its tasks
+            // could modify anyway.
             protocol: BackendProtocol::Http | BackendProtocol::H2c,
             tls: RouteTls::Required | RouteTls::Off,
             request_headers,
@@ -65,8 +66,9 @@ impl Check<'_> {
         self.admins_only(is_of_labels, FIELD, "use the options of Traefik's labels");
     }
 
-    /// Traefik's routers and middlewares have one namespace, and a real Traefik may read them too.
-    /// So a deployer can only keep the labels that a service has, or remove all of them.
+    /// Checks Traefik labels: a deployer can only keep a service's existing labels, or remove all
+    /// of them. Traefik's routers and middlewares share one namespace, and a real Traefik instance
+    /// may read the labels too.
     pub(super) fn traefik_labels(&mut self, spec: &ServiceSpec) {
         let wanted = labels_for_traefik(spec);
         let is_off =
@@ -80,7 +82,11 @@ impl Check<'_> {
 
     fn claim(&mut self, key: &RouteKey) {
         let RouteKey { host, only, path: _ } = key;
-        self.admins_only(*only != Narrowing::default(), FIELD, "narrow a route as Traefik does");
+        self.admins_only(
+            *only != Narrowing::default(),
+            FIELD,
+            "restrict a route with Traefik's matching rules",
+        );
         let Some(access) = self.caller() else { return };
         if self.state.own_route(key).is_some_and(|held| self.is_own(held.service.stack())) {
             return;
@@ -101,8 +107,8 @@ impl Check<'_> {
         }
     }
 
-    /// A wildcard route receives requests for the host names one label below it, unless those
-    /// names' own routes match them.
+    /// Checks a route against other stacks' wildcard routes. A wildcard route receives requests for
+    /// the host names one label below it, unless those names' own routes match them.
     fn claim_beside_wildcards(&mut self, key: &RouteKey, access: &Access) {
         let (state, host) = (self.state, &key.host);
         let is_foreign = |route: &Route<'_>| self.is_foreign(route.service.stack());
@@ -115,7 +121,8 @@ impl Check<'_> {
                 covers(host.as_str(), name.as_str()) && leaves_requests(name) && is_foreign(&other)
             });
             let what = format_args!(
-                "add the route `{key}`, because it would get the other paths of a host name that another stack uses"
+                "add the route `{key}`, because it would receive requests for the remaining paths \
+                 of a host name that another stack uses"
             );
             return self.admins_only(is_shared, FIELD, what);
         }
@@ -136,7 +143,8 @@ impl Check<'_> {
             && state.routes_of_host(&wildcard).any(|other| is_foreign(&other))
         {
             let problem = format_args!(
-                "another stack serves `{host}` by a wildcard: choose another name, or an admin can grant you exactly this one"
+                "another stack serves `{host}` through a wildcard route: choose another name, or \
+                 ask an admin to grant you this exact host name"
             );
             self.refuse(FIELD, problem);
         }
@@ -156,7 +164,8 @@ impl Check<'_> {
             && (self.own_service(service).is_some() || self.is_own_name(service));
         if !stays_inside || !is_ours(service) || !is_ours(&format!("{stack}_{service}")) {
             let problem = format!(
-                "`forward-auth` may lead out of the stack by `{service}`: write the full name of one of its services"
+                "the `forward-auth` service `{service}` may resolve outside of the stack: use the \
+                 full name of one of the stack's services"
             );
             self.require_allowed(&Allowed::ForwardAuth(service.clone()), FIELD, problem);
         }

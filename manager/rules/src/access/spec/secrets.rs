@@ -1,5 +1,5 @@
-//! Secrets and configs. A template reads only the files of its own task, so it needs no rule of its
-//! own.
+//! Checks secrets and configs. A template reads only the files of its own task, so templates need
+//! no separate rule.
 
 use super::check::Check;
 use crate::access::backup_keys::is_reserved;
@@ -24,14 +24,18 @@ impl Check<'_> {
             self.stack_label(labels);
         }
         self.labels("Labels", labels, own.map(|own| &own.spec.labels), &[]);
-        let what = "change it, because the cluster itself uses it";
+        let what = "change this secret or config, because the cluster itself uses it";
         self.admins_only(self.serves_cluster(*kind, name), "Name", what);
         // A service in another stack that uses the secret or config may have more privileges, and
         // its config controls what it does. So only an admin can change such a secret or config.
         let is_lent = own.is_some_and(|own| {
             self.state.secret_users(own.id).any(|user| self.is_foreign(user.stack()))
         });
-        self.admins_only(is_lent, "Name", "change it, because another stack uses it");
+        self.admins_only(
+            is_lent,
+            "Name",
+            "change this secret or config, because another stack uses it",
+        );
     }
 
     pub(super) fn stack_secret(&mut self, declared: &StackSecret) {
@@ -40,8 +44,8 @@ impl Check<'_> {
         let stored = self.state.secret_by_name(spec.kind, &spec.name);
         let own = stored.filter(|stored| self.is_own(stored.stack()) && stored.spec == *spec);
         let is_unchanged = match data {
-            // Declaring the secret of the stack's backups is allowed, because that gives no task
-            // its data.
+            // A deployer may declare the secret that the stack's backups use, because declaring it
+            // exposes its data to no task.
             SecretData::External if self.opens_own_backups(spec) => return,
             SecretData::External => return self.used_secret("Name", spec.kind, &spec.name),
             SecretData::New(data) => own.is_some_and(|own| own.newest.data == *data),
@@ -86,7 +90,10 @@ impl Check<'_> {
         let is_lent = kind == SecretKind::Secret && self.allowed.iter().any(|it| lends(it, name));
         let is_key = |own: &Secret| self.is_copy_of_lent(own) || is_reserved(self.state, own);
         if is_lent || own.is_some_and(is_key) {
-            self.refuse(field, format_args!("secret `{name}` opens backups, so no task gets it"));
+            self.refuse(
+                field,
+                format_args!("secret `{name}` holds backup keys, so no task may use it"),
+            );
         } else {
             let problem = format!("{kind} `{name}` is not available to this stack");
             self.require_allowed(&entry(kind, name), field, problem);

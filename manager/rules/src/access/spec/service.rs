@@ -1,4 +1,4 @@
-//! A service, and the spec of its tasks.
+//! Checks a service spec and its task spec.
 
 use super::check::Check;
 use shoal_model::primitives::resources::ResourceRequirements;
@@ -12,8 +12,8 @@ use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
 /// The label in which a stack records the image reference as written in its file.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// The longest stop grace period that a deployer may set. A drain and a removal wait for a task to
-/// stop.
+/// The longest stop grace period that a deployer may set. It is limited because draining a node and
+/// removals wait for a task to stop.
 const STOP_GRACE_NS_MAX: u64 = 3_600 * 1_000_000_000;
 
 impl<'a> Check<'a> {
@@ -39,10 +39,11 @@ impl<'a> Check<'a> {
             affinities,
             // `together` only co-locates services of the same stack.
             together: _,
-            // These concern the registry of the image, and are checked with it.
+            // These fields concern the image's registry, and are checked together with the image.
             registry_auth: _,
             follow_image_s: _,
-            // These say how many tasks there are, and when they are replaced. See `footprint`.
+            // These fields only control how many tasks there are, and when they are replaced. See
+            // `footprint`.
             mode: ServiceMode::Replicated { replicas: _ } | ServiceMode::Global,
             on_partition: None | Some(OnPartition::Stop | OnPartition::Keep),
             job: None | Some(Job { max_concurrent: _ }),
@@ -59,7 +60,8 @@ impl<'a> Check<'a> {
             ignores_requests: _,
             promote_after_ms: _,
             drain_timeout_ms: _,
-            // A group never has members of another stack.
+            // Any replica group is allowed, because a group never includes services of another
+            // stack.
             replica_group: _,
             omitted: _,
         } = spec;
@@ -118,7 +120,7 @@ impl<'a> Check<'a> {
         self.container(container, service);
         self.task_networks(task);
         log_driver.iter().for_each(|driver| self.log_driver(driver));
-        let what = "reserve generic resources, which can bring devices along";
+        let what = "reserve generic resources, which can give access to devices";
         self.admins_only(!generic_resources.is_empty(), "Resources.GenericResources", what);
         readiness.iter().chain(liveness).for_each(stays_in_task);
     }
@@ -164,12 +166,15 @@ impl<'a> Check<'a> {
         } = affinity;
         let holder = self.state.service_by_name(service).map(|other| other.stack());
         let is_outside = !self.is_stored() && !self.is_own_object(service, holder);
-        let what = format_args!("place it by `{service}`, which is not a service of the stack");
+        let what = format_args!(
+            "set an affinity or anti-affinity to `{service}`, which is not a service of the stack"
+        );
         self.admins_only(is_outside, "Placement", what);
     }
 }
 
-/// The name of a volume has only plain placeholders, and no expressions.
+/// Whether the volume name differs for each task. A simple scan is enough, because volume names
+/// contain only plain placeholders and no expressions.
 fn is_per_task(volume: &str) -> bool {
     let mut placeholders = volume.split("{{").filter_map(|rest| rest.split_once("}}"));
     placeholders.any(|(inner, _)| matches!(inner.trim(), ".Task.ID" | ".Task.Name"))
@@ -187,8 +192,8 @@ fn stays_in_task(probe: &Probe) {
     )) = probe::Check::parse(check);
 }
 
-/// The autoscaler reads only the load of the service's own tasks, and an update replaces only
-/// those.
+/// Allows any autoscaling and update settings, because the autoscaler reads only the load of the
+/// service's own tasks, and an update replaces only those tasks.
 fn own_tasks_only(autoscale: Option<&Autoscale>, rollouts: [&UpdateConfig; 2]) {
     let (None
     | Some(Autoscale {

@@ -1,10 +1,10 @@
-//! All that one version of a stack declares.
+//! Checks all the items that one version of a stack declares.
 
 use super::check::Check;
 use shoal_model::stack::{Content, Dependency, Item, StackService};
 
 impl Check<'_> {
-    /// Checks the items of a whole version, in whichever order they are.
+    /// Checks all items of a version, regardless of their order.
     pub(crate) fn items<'i>(&mut self, items: impl Iterator<Item = &'i Item>) {
         let mut items: Vec<_> = items.collect();
         items.sort_by_key(|item| item.service().is_some());

@@ -67,7 +67,8 @@ impl Check<'_> {
         }
     }
 
-    /// Another stack's volume may be mounted if that is allowed, but never backed up or restored.
+    /// Checks that the stack may back up or restore the volume. Another stack's volume may be
+    /// mounted if that is allowed, but never backed up or restored.
     fn managed_volume(&mut self, field: &str, name: &str) {
         let is_adopted = || {
             let mut namesakes = self.state.volumes().filter(|volume| volume.name == name);
@@ -99,10 +100,11 @@ impl Check<'_> {
             format!("the name of volume `{name}` does not begin with `{stack}_`")
         } else if name.contains("{{") {
             format!(
-                "`{name}` could name a volume that is not the stack's: write more of the name before the placeholder"
+                "`{name}` could match a volume outside of the stack: put more of the name before \
+                 the placeholder"
             )
         } else {
-            format!("volume `{name}` is not the stack's, or has a driver or options")
+            format!("volume `{name}` does not belong to the stack, or has a driver or options")
         }
     }
 
@@ -137,7 +139,7 @@ impl Check<'_> {
         self.backup_place(volume, repository);
         // The commands run in any task that mounts the volume.
         let has_command = before.is_some() || after.is_some() || verify.is_some();
-        let what = "give commands to the backups of a volume that another stack mounts too";
+        let what = "set backup commands for a volume that another stack also mounts";
         self.admins_only(has_command && self.neighbours.is_mounted(volume), "Backup", what);
     }
 
@@ -155,12 +157,13 @@ impl Check<'_> {
         if let Err(why) = RepositoryLocation::parse(location) {
             return self.refuse("Backup.To", why);
         }
-        // The stack's keys for this location may also give access to it for another volume.
+        // If the stack already has keys for this repository, it may also use them for another
+        // volume.
         let can_read = self.may_use_secret(SecretKind::Secret, secret)
             || crate::access::backup_keys::repositories(self.state, self.stack)
                 .contains(&repository);
-        // With a self-chosen password, a deployer could create the very repository that an admin
-        // grants.
+        // Check the secret as well as the location. With a password of its own choice, a deployer
+        // could create the very repository that an admin grants.
         let is_allowed = self.allowed.iter().any(|entry| {
             matches!(entry, Allowed::Backup { location: allowed, secret: lent }
                 if allowed == location && lent.as_ref().map_or(can_read, |lent| lent == secret))
@@ -171,7 +174,7 @@ impl Check<'_> {
         });
         if let Some(lent) = lent.filter(|_| !is_allowed) {
             let problem = format!(
-                "the backups in `{location}` are made with secret `{lent}`: name that in place of \
+                "the backups in `{location}` use secret `{lent}`: specify that secret instead of \
                  `{secret}`"
             );
             self.refuse("Backup.Secret", problem);

@@ -66,7 +66,7 @@ fn two_hundred_nodes_share_254_hosts() {
     }
     let leased = fixture.state.leases_in(NETWORK).count();
     assert_eq!(leased, 200, "every node has a lease");
-    // The rest goes to one node, whichever node had leased it.
+    // One node can allocate all remaining addresses, regardless of which nodes had leased them.
     for number in 201..=253 {
         fixture.attach(number, 77, None).unwrap();
     }
@@ -154,7 +154,7 @@ fn a_fixed_address_is_honoured_or_refused_with_the_holder_s_name() {
         let told = refused(&mut fixture, text);
         assert!(told.contains(reason), "{told}");
     }
-    // Leased to node 1 and not used there.
+    // Request an address that is leased to node 1 but unused. Another node can take it.
     let used = fixture.state.endpoints_in(NETWORK, "10.1.0.0/28".parse().unwrap());
     let used: BTreeSet<_> = used.map(|(address, _)| address).collect();
     let network = fixture.state.network(NETWORK).unwrap();

@@ -1,4 +1,4 @@
-//! A state with nodes and networks, changed by entries only.
+//! A test state with nodes and networks, which is changed only by applying log entries.
 
 use crate::allocator::{Addresses, AllocationError, subnets};
 use shoal_model::network::{Attachment, IpamConfig, MeshAddress, NetworkAttachment, NetworkSpec};
@@ -26,7 +26,7 @@ pub(super) fn container(number: u64) -> ContainerId {
     ContainerId::from_bytes(bytes)
 }
 
-/// A network with that subnet, for containers too.
+/// Returns the spec of a network with this subnet, to which standalone containers can attach too.
 pub(super) fn network_spec(name: &str, subnet: Option<&str>) -> NetworkSpec {
     let ipam = subnet.map(|subnet| IpamConfig {
         subnet: subnet.parse().unwrap(),
@@ -52,7 +52,7 @@ impl Fixture {
         fixture
     }
 
-    /// Applies one entry, which must be allowed, and checks what must always hold.
+    /// Applies one entry, which must succeed, and checks the invariants.
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) {
         let index = self.state.version().0 + 1;
         let time = Timestamp(1);
@@ -109,7 +109,7 @@ impl Fixture {
         Ok(self.state.network(id).unwrap())
     }
 
-    /// Gives a container an address, that one if it is given.
+    /// Allocates an address for a container: the requested address if there is one, or else any.
     pub(super) fn attach(
         &mut self,
         number: u64,
@@ -136,7 +136,7 @@ impl Fixture {
         self.apply(vec![StoreAction::Remove { key, version: None }]);
     }
 
-    /// Makes a service with what `fill` gives it.
+    /// Creates a service with the virtual IPs and ports that `fill` allocates.
     pub(super) fn add_service(
         &mut self,
         number: u128,

@@ -1,4 +1,4 @@
-//! Published ports, and what a service keeps over updates.
+//! Tests published ports, and the allocations that a service keeps across updates.
 
 use super::fixture::{Fixture, NETWORK, network_spec};
 use crate::allocator::service::fill;
@@ -6,8 +6,8 @@ use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{NetworkId, Service, ServiceId, ServiceSpec};
 
-/// `80`, `80/udp`, `host:80`, `80@10.0.0.0/8`; `0` leaves the choice to the allocator. The target
-/// is 1.
+/// Parses a published port such as `80`, `80/udp`, `host:80` or `80@10.0.0.0/8`. With `0`, the
+/// allocator chooses the number. The target port is always 1.
 fn port(text: &str) -> PortConfig {
     let (mode, rest) = match text.strip_prefix("host:") {
         Some(rest) => (PublishMode::Host, rest),
@@ -35,8 +35,8 @@ fn numbers(service: &Service) -> Vec<u16> {
     service.ports.iter().map(|port| port.published).collect()
 }
 
-/// A service with `ports` is refused beside one with `held`, by name; or not, if `expected` is
-/// empty.
+/// Checks that a service publishing `ports` is refused while another publishes `held`, with an
+/// error that contains `expected`. If `expected` is empty, the service must be accepted.
 fn check(held: &str, ports: &str, expected: &str) {
     let mut fixture = Fixture::new();
     fixture.add_service(1, spec("first", &[held])).unwrap();
@@ -68,7 +68,8 @@ fn ports_without_a_number_get_the_lowest_free_one_and_keep_it() {
     let service = fixture.add_service(2, spec("web", &["0", "0/udp", "0", "host:0"])).unwrap();
     assert_eq!(numbers(service), [30_000, 30_000, 30_002, 0]);
     let mut service = service.clone();
-    // Another order, one more, and a number asked for that it had by chance.
+    // Update the service: reorder its ports, and explicitly request a number that had been assigned
+    // to it automatically.
     service.spec.endpoint.ports = ["0", "30000/udp", "0/udp", "0"].map(port).to_vec();
     fill(&fixture.state, &mut service).unwrap();
     assert_eq!(numbers(&service), [30_000, 30_000, 30_001, 30_002]);

@@ -88,7 +88,7 @@ fn a_worker_can_not_use_up_the_pools_with_its_host_networks() {
         (&["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"][..], "10.0.1.0/24"),
         (&["10.0.0.0/8", "fd00::/8", "10.0.1.0/24"][..], "10.0.2.0/24"),
         (&pieces[..], "10.128.0.0/24"),
-        // While there is another free subnet, every claim is respected.
+        // The ranges that a node reports are all avoided as long as another subnet is free.
         (&["10.0.0.0/9", "10.128.0.0/10"][..], "10.192.0.0/24"),
     ] {
         let mut fixture = Fixture::new();
@@ -99,7 +99,8 @@ fn a_worker_can_not_use_up_the_pools_with_its_host_networks() {
     }
 }
 
-/// `subnet gateway range` of one family, `-` for what is left out; the answer begins like that.
+/// Checks that the result for `configs` starts with `expected`. Each config is `subnet gateway
+/// range` for one address family, with `-` for an omitted field.
 fn check(expected: &str, configs: &[&str], ipv6: bool) {
     let optional = |word: &str| (word != "-").then(|| word.to_owned());
     let ipam = configs.iter().map(|config| {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of tags or dropped nodes that are processed in one request about images.
 const ENTRIES_MAX: usize = 1_024;
 
-/// Bytes of a container's or a network's name in a request for addresses.
+/// Maximum length in bytes of a container or network name in a request for addresses.
 const NAME_BYTES_MAX: usize = 255;
 
 /// Maximum bytes that one node's attachments may use in the store. Each attachment is also charged
@@ -27,7 +27,7 @@ const ATTACHMENT_BYTES_MIN: usize = 512;
 pub struct Checked<T>(T);
 
 impl<T> Checked<T> {
-    /// The message, without the proof that it was checked.
+    /// Unwraps the validated message.
     pub fn into_inner(self) -> T {
         self.0
     }
@@ -56,7 +56,7 @@ pub trait Claim: Sized {
 }
 
 impl Reporter<'_> {
-    /// Bounds a message.
+    /// Validates a message, and limits its size.
     ///
     /// # Errors
     /// No part of the message can be kept.
@@ -120,8 +120,8 @@ impl Claim for Vec<HeldImage> {
 }
 
 impl Claim for ImageRequest {
-    /// Digests and image names are validated when they are decoded. Only those in an image list are
-    /// stored.
+    /// Limits the size of an image list, the only part that is stored. Digests and image names were
+    /// already validated when they were decoded.
     fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
         Ok(match self {
             Self::Announce(list) => Self::Announce(list.bounded(reporter)?),

@@ -13,29 +13,30 @@ use shoal_model::{Labels, NodeDescription, Resources};
 use shoal_store::State;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// Bytes of a host name, as in DNS.
+/// Maximum length of a host name in bytes, as in DNS.
 pub(super) const NODE_HOSTNAME_BYTES_MAX: usize = 253;
 
-/// Bytes of an operating system, an architecture, a version or the name of a generic resource.
+/// Maximum length in bytes of an operating system, an architecture, a version or the name of a
+/// generic resource.
 const WORD_BYTES_MAX: usize = 256;
 
 /// Maximum total bytes of engine labels. Each label is also charged [`LABEL_BYTES_MIN`].
 const ENGINE_LABELS_BYTES_MAX: usize = 64 << 10;
 const LABEL_BYTES_MIN: usize = 64;
 
-/// The most volume plugins of one node.
+/// Maximum number of volume plugins per node.
 const VOLUME_PLUGINS_MAX: usize = 64;
 
-/// The most unfinished moves of one node.
+/// Maximum number of unfinished moves per node.
 const MOVES_MAX: usize = 16;
 
-/// The most published ports that one node reports as used by other programs.
+/// Maximum number of published ports that one node may report as used by other programs.
 const TAKEN_PORTS_MAX: usize = 256;
 
-/// Bytes of the name of a project.
+/// Maximum length of a project name in bytes.
 const PROJECT_BYTES_MAX: usize = 63;
 
-/// Bytes of a root certificate.
+/// Maximum size of a root certificate in bytes.
 const ROOT_BYTES_MAX: usize = 32 << 10;
 
 /// The maximum amount of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes
@@ -209,8 +210,8 @@ fn generic(all: &GenericResources) -> GenericResources {
     kept
 }
 
-/// A node's report about btrfs and installed programs only decides whether it is offered data, and
-/// placement constraints still apply to that.
+/// Limits the list of volume plugins. The report about btrfs and installed programs is accepted as
+/// is: it only decides whether the node is offered data, and placement constraints still apply.
 fn volume_support(VolumeSupport { btrfs, plugins, programs }: &VolumeSupport) -> VolumeSupport {
     let is_plain =
         |VolumePlugin { name, is_global: _ }: &&VolumePlugin| is_printable(name, WORD_BYTES_MAX);

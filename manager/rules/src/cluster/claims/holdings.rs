@@ -6,8 +6,8 @@ use shoal_model::messages::images::{
 use shoal_model::primitives::error::printable_bytes;
 use shoal_model::spec::Platform;
 
-/// Bytes that one node's list may take in the leader's memory. [`HOLDINGS_MAX`] ordinary images
-/// fit.
+/// Maximum number of bytes that one node's list may use in the leader's memory. This is enough for
+/// [`HOLDINGS_MAX`] ordinary images.
 const LIST_BYTES_MAX: usize = 8 << 20;
 
 /// The memory that a digest uses in the leader's index, which is also a name's overhead in addition
@@ -15,7 +15,7 @@ const LIST_BYTES_MAX: usize = 8 << 20;
 const DIGEST_BYTES: usize = 512;
 const NAME_BYTES_MIN: usize = 256;
 
-/// Bytes of a media type, an operating system or an architecture.
+/// Maximum length in bytes of a media type, an operating system or an architecture.
 const WORD_BYTES_MAX: usize = 128;
 
 /// Returns as much of the list as fits the limit, with each image bounded.

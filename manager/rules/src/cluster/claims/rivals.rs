@@ -33,8 +33,8 @@ pub fn yield_to_rivals(
         let relying = relying.map(|service| &**service);
         relying.or_else(|| cut_off_from_its_data(state, node, &description)).map(|service| {
             format!(
-                "its host name `{wanted}` is free now, but service `{}` depends on the present \
-                 one: start its daemon with `--hostname {substitute}`, or change the service",
+                "its host name `{wanted}` is free now, but service `{}` depends on its current \
+                 name: start its daemon with `--hostname {substitute}`, or change the service",
                 service.spec.name
             )
         })
@@ -89,8 +89,9 @@ fn yield_keys(state: &State, node: &Node, description: &mut NodeDescription) {
         return;
     };
     description.corrections.push(format!(
-        "it reports a WireGuard key of node `{other}`, so {consequence}: if one machine is a copy \
-         of the other, make it leave and join again; otherwise remove the one that you don't trust"
+        "it reports the same WireGuard key as node `{other}`, so {consequence}. If one machine is \
+         a clone of the other, make the clone leave and join again; otherwise remove the node \
+         that you don't trust"
     ));
 }
 
@@ -131,13 +132,15 @@ mod tests {
         NodeDescription { hostname, ..NodeDescription::default() }
     }
 
-    /// The name of a node that has had a substitute for `edge`, now that this name is free.
+    /// Returns the next host name of a node that has been using a substitute for `edge`, once
+    /// `edge` is free.
     fn next_name(constraint: &str, holder: NodeId) -> String {
         let (state, node) = with_substitute(constraint, holder);
         yield_to_rivals(&state, &node, (named("edge".to_owned()), ""), Timestamp(0)).hostname
     }
 
-    /// A node with a substitute for `edge`, and a database whose volume is on `holder`.
+    /// Builds a state with a node that uses a substitute for the host name `edge`, and a database
+    /// whose volume is on `holder`.
     fn with_substitute(constraint: &str, holder: NodeId) -> (State, Node) {
         let description = Some(named(substitute("edge", NODE)));
         let node = Node { description, ..testing::ready_node(NODE) };

@@ -69,7 +69,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
             |ContainerStatus { container_id: _, pid: _, exit_code: _, has_volumes: _ }| (),
         ),
         ports: ports.into_iter().take(task.ports.len() + EXTRA_PORTS_MAX).map(port).collect(),
-        // Only the scheduler refuses.
+        // Discard any reported refusals, because only the scheduler may set them.
         refusals: Vec::new(),
         pulled_bytes,
         awaits_port: awaits_port && !ready,
@@ -85,13 +85,13 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
     })
 }
 
-/// The reported ports that the task publishes, sorted and each once.
+/// Returns the reported ports that the task publishes, sorted and without duplicates.
 fn own_targets(reported: Vec<u16>, task: &Task) -> Vec<u16> {
     task.tcp_targets().intersection(&BTreeSet::from_iter(reported)).copied().collect()
 }
 
-/// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the
-/// task.
+/// Validates a reported nested volume. Returns `None` if its name is not an anonymous volume's
+/// name, or its path is not inside a named volume of the task.
 fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Option<NestedVolume> {
     let target = printable_bytes(&target, VOLUME_PATH_BYTES_MAX);
     let climbs = target.split('/').any(|part| part == "..");
@@ -99,7 +99,8 @@ fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Op
         .then_some(NestedVolume { target, name })
 }
 
-/// `None` if the name is not that of an anonymous volume, or the task's slot keeps none.
+/// Validates a reported anonymous volume. Returns `None` if its name is not an anonymous volume's
+/// name, or the task's slot does not keep anonymous volumes.
 fn anonymous_volume(reported: AnonymousVolume, task: &Task) -> Option<AnonymousVolume> {
     let AnonymousVolume { target, name, has_data } = reported;
     let target = printable_bytes(&target, VOLUME_PATH_BYTES_MAX);
@@ -114,7 +115,7 @@ fn is_anonymous(name: &str) -> bool {
     name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-/// A node reports only the numbers of a port.
+/// Keeps only the protocol, the port numbers and the mode of a reported port.
 fn port(reported: PortConfig) -> PortConfig {
     let PortConfig { name: _, protocol, target, published, mode, addrs: _, allow: _ } = reported;
     let (name, addrs, allow) = Default::default();

@@ -1,5 +1,5 @@
-//! The rules for messages that no session carries, and the write budget.
-//! `dispatcher::tests::claims` has the sessions.
+//! Tests the validation of messages that are not sent over a node's session, and the write budget.
+//! `dispatcher::tests::claims` tests the messages of sessions.
 
 use super::Reporter;
 use shoal_model::image::digest::Digest;

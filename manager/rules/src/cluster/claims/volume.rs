@@ -17,10 +17,10 @@ use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bytes of a reason or a warning.
+/// Maximum length of a reason or a warning in bytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// Bytes of a snapshot's id or of a volume's name.
+/// Maximum length of a snapshot id or a volume name in bytes.
 const NAME_BYTES_MAX: usize = 300;
 
 /// The largest size that is accepted from a node, because Docker's clients read sizes as signed
@@ -65,7 +65,7 @@ pub struct CheckedReport {
 /// The latest reports of one node.
 pub type NodeReports = BTreeMap<VolumeId, CheckedReport>;
 
-/// Checks a list that has arrived from `sender` at `now`.
+/// Validates a list of volume reports that was received from `sender` at `now`.
 pub fn volume_reports(
     state: &State,
     sender: NodeId,
@@ -191,10 +191,11 @@ fn standby_copy(
     }
 }
 
-/// Damage is reported first, so that it is not hidden by a problem that blocks new copies.
+/// Returns the text of a standby's problem. Damage comes first, so that it is not hidden by a
+/// problem that blocks new copies.
 fn standby_problem(reported: Option<&str>, is_damaged: bool) -> Option<String> {
-    let damage = "the standby copy is damaged, so some of its files can't be read; it waits for a new one, \
-                  and that node's disk may be failing";
+    let damage = "the standby copy is damaged, and some of its files can't be read; it is waiting \
+         to be replaced; the standby node's disk may be failing";
     match (is_damaged, reported) {
         (false, _) => reported.map(text),
         (true, None) => Some(damage.to_owned()),

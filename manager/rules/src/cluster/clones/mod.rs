@@ -35,7 +35,8 @@ pub struct Presence {
     /// The boot id and the address of the node's open session.
     pub session: Option<(BootId, IpAddr)>,
     pub silence: Duration,
-    /// That session responded to a liveness check sent after the applicant's request.
+    /// Whether the open session responded to a liveness check that was sent after the applicant's
+    /// request.
     pub has_answered: bool,
 }
 
@@ -67,14 +68,16 @@ pub fn evaluate(state: &State, node: &Node, applicant: Applicant, presence: Pres
     let gets_raft_log = node.manager.as_ref().is_some_and(|it| it.addr.ip() == applicant.addr);
     let mut own_addresses = node.description.iter().flat_map(|it| &it.local_addresses);
     if gets_raft_log && !is_at_same_addr {
-        // Only this machine can be the manager, so the quorum may depend on it.
+        // Admit the machine at once: it has the manager's address, so only it can be the manager,
+        // and the quorum may depend on it.
         granted
     } else if presence.has_answered {
         Admission::Refused
     } else if !is_at_same_addr && !own_addresses.any(|own| *own == applicant.addr) {
         after_death()
     } else if presence.session.is_some() {
-        // This is a quick reboot, unless two machines are behind one NAT.
+        // This is probably a quick reboot. Wait briefly anyway, in case two machines are behind one
+        // NAT.
         after(state.heartbeats().period.saturating_mul(2))
     } else {
         granted
@@ -128,8 +131,8 @@ fn note_stopped(machine: &mut OtherMachine) {
     }
 }
 
-/// If the list is full, the oldest rejected machine is dropped. Its mark still prevents its
-/// admission.
+/// Adds a machine to the list. If the list is full, the oldest rejected machine is dropped; its
+/// clone mark still prevents its admission.
 fn add(others: &mut Vec<OtherMachine>, machine: OtherMachine) {
     if others.len() >= OTHER_MACHINES_MAX {
         let Some(old) = others.iter().position(|it| it.choice == Choice::Rejected) else { return };
@@ -160,7 +163,7 @@ pub fn choose(state: &State, request: &ChooseMachine) -> Result<Vec<StoreAction>
     let Some(&(_, id)) = all.iter().find(|(word, _)| word == machine) else {
         let known: Vec<_> = all.iter().map(|(word, _)| word.as_str()).collect();
         return Err(Failure::precondition(format!(
-            "node `{name}` has no machine `{machine}`: name one of these: {}",
+            "node `{name}` has no machine `{machine}`: choose one of these: {}",
             known.join(", ")
         )));
     };
@@ -169,10 +172,14 @@ pub fn choose(state: &State, request: &ChooseMachine) -> Result<Vec<StoreAction>
         let way = if state.nodes_in_raft().count() > 1 {
             format!("run `shoal node demote {}` first", arguments::node(state, node))
         } else {
-            format!("switch this one off, and run `shoal init --force-new-cluster` on {machine}")
+            format!(
+                "power off the current machine, and run `shoal init --force-new-cluster` on \
+                 {machine}"
+            )
         };
         return Err(Failure::precondition(format!(
-            "node `{name}` is a manager, and its other machine has an old state of the cluster: {way}"
+            "node `{name}` is a manager, and its other machine has an outdated cluster state: \
+             {way}"
         )));
     }
     let mut next = Node::clone(node);

@@ -1,4 +1,5 @@
-//! An original, its next boot and its clone ask to be one node.
+//! Tests in which an original machine, its next boot and its clone all request to act as the same
+//! node.
 
 use super::*;
 use shoal_model::cluster::node::ManagerStatus;
@@ -121,7 +122,7 @@ fn is_granted(node: &Node, applicant: Applicant, presence: Presence) -> bool {
     matches!(answer(node, applicant, presence), Admission::Granted { .. })
 }
 
-/// The node after a machine that was refused has asked again.
+/// Returns the node as it is after a refused machine has repeated its request.
 fn after_asking(node: &Node, applicant: Applicant) -> Node {
     let applicant @ Applicant { boot, mark, addr } = marked(applicant);
     let request = AdmitMachine { boot, mark, is_leaving: false };

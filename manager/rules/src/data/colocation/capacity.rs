@@ -20,14 +20,14 @@ pub struct Needs {
     pub ports: Vec<(Protocol, u16)>,
 }
 
-/// Why a node can't take a group.
+/// The reason why a co-location group does not fit on a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoSpace {
     #[error("`{service}` could not run there, as {why}")]
     Member { service: String, why: Misfit },
     #[error("together they reserve more {what} than is free")]
     Reservations { what: String },
-    #[error("it takes no tasks")]
+    #[error("it does not accept tasks")]
     Closed,
 }
 
@@ -66,8 +66,8 @@ impl Needs {
 }
 
 impl Group<'_> {
-    /// What the `chosen` members reserve permanently. Jobs release their reservations, and so are
-    /// left out.
+    /// Returns the resources that the `chosen` members reserve permanently. Jobs release their
+    /// reservations, and so are left out.
     pub fn needs(&self, chosen: impl Fn(&Member<'_>) -> bool) -> Needs {
         let mut needs = Needs::default();
         let lasting = self.members.iter().filter(|it| it.spec.job.is_none() && it.tasks > 0);

@@ -12,7 +12,7 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The most services, and the most volumes or paths, that a refusal names.
+/// Maximum number of services, and of volumes or paths, that a refusal lists.
 const NAMES_MAX: usize = 4;
 
 /// Services of one stack whose tasks all run on one node.
@@ -33,7 +33,7 @@ pub struct Member<'a> {
     /// How many of its tasks run at a time.
     pub(super) tasks: u64,
     links: BTreeSet<Link<'a>>,
-    /// The nodes that its constraints allow. `None`: it has no constraints.
+    /// The nodes that the member's constraints allow, or `None` if it has no constraints.
     pub(super) allowed: Option<BTreeSet<NodeId>>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Groups<'a> {
         found
     }
 
-    /// The other volumes of the groups that `of_volume` finds for this one.
+    /// Returns the other volumes of the groups that `of_volume` returns for this volume.
     pub fn volumes_beside(&mut self, volume: &Volume) -> Vec<&'a Volume> {
         let mut found = Vec::new();
         for group in self.of_volume(volume) {
@@ -160,7 +160,7 @@ impl<'a> Group<'a> {
     }
 }
 
-/// As in `` `a` and `b` run on one node, because they share volume `data` ``.
+/// Formats a sentence such as `` `a` and `b` run on one node, because they share volume `data` ``.
 impl std::fmt::Display for Group<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.describe(NAMES_MAX))
@@ -280,7 +280,7 @@ fn tasks_at_once(spec: &ServiceSpec) -> u64 {
     spec.job.map_or(replicas, |job| job.max_concurrent.min(replicas))
 }
 
-/// `a, b and c`, or `a, b and 3 more`.
+/// Joins the items as `a, b and c`, or as `a, b and 3 more` if there are too many.
 fn listed(mut items: Vec<String>, items_max: usize) -> String {
     if items.len() > items_max {
         let rest = items.split_off(items_max);

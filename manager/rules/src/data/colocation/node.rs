@@ -21,20 +21,23 @@ pub fn tie_of(state: &State, task: &Task) -> Option<Tie> {
 pub(super) struct Split<'a>(&'a Volume, &'a Volume);
 
 impl Split<'_> {
-    /// What is wrong, and how to fix it.
+    /// Returns a description of the problem, and how to fix it.
     pub(super) fn explain(&self, state: &State) -> (String, String) {
         let [one, other] = [&self.0.name, &self.1.name];
         let [here, there] = [self.0, self.1].map(|volume| state.node_name(volume.node_id));
         if one == other {
             let fix = format!(
                 "keep a volume for each replica with `x-together: off`, or stop the tasks on \
-                 `{there}` and delete its volume with `shoal volume rm --cluster {one}@{there}`"
+                 `{there}` and delete that node's volume with `shoal volume rm --cluster \
+                 {one}@{there}`"
             );
             return (format!("nodes `{here}` and `{there}` each have a volume `{one}`"), fix);
         }
         (
             format!("volume `{one}` is on node `{here}`, and `{other}` on `{there}`"),
-            format!("bring them to one node, as with `shoal volume move {other} {here}`"),
+            format!(
+                "move the volumes to one node, for example with `shoal volume move {other} {here}`"
+            ),
         )
     }
 }
@@ -79,7 +82,7 @@ impl Group<'_> {
             unable.into_iter().filter_map(|(node, capacity)| Some((node, capacity.err()?))),
         );
         let rest = if able.is_empty() {
-            format!(", but none takes all ({reasons})")
+            format!(", but no node can run them all ({reasons})")
         } else {
             String::new()
         };
@@ -168,7 +171,7 @@ pub(super) fn candidates<'s>(state: &'s State, data: &[&Volume]) -> impl Iterato
     nodes.filter(move |node| data.is_empty() || data.iter().any(|it| it.node_id == node.id))
 }
 
-/// The one node that has the data of a path which the service binds.
+/// Returns the single node that has the data of a host path that the service bind-mounts.
 fn path_home(state: &State, spec: &TaskSpec, service: &str) -> Option<NodeId> {
     let limits = state.path_limits(spec, (service, 1));
     limits.iter().find(|limit| limit.homes.len() == 1)?.homes.first().copied()

@@ -86,8 +86,8 @@ fn kept_apart(group: &Group<'_>) -> Option<String> {
         let limit = member.spec.task.placement.max_replicas_per_node;
         if (1..member.tasks_max()).contains(&limit) {
             return Some(format!(
-                "`{name}` may have only {limit} per node: raise `max_replicas_per_node`, or give each \
-                 replica its own data with `x-together: off`"
+                "`{name}` is limited to {limit} per node: raise `max_replicas_per_node`, or give \
+                 each replica its own data with `x-together: off`"
             ));
         }
         let rule = member.spec.affinities.iter().find(|rule| {
@@ -96,7 +96,10 @@ fn kept_apart(group: &Group<'_>) -> Option<String> {
                 && (rule.service != *name || member.tasks_max() > 1)
                 && group.members.iter().any(|other| other.spec.name == rule.service)
         })?;
-        Some(format!("`{name}` has `{rule}`: remove that rule, or what they share"))
+        Some(format!(
+            "`{name}` has the anti-affinity rule `{rule}`: remove that rule, or remove what the \
+             services share"
+        ))
     })
 }
 
@@ -111,7 +114,8 @@ fn port_clash(group: &Group<'_>) -> Option<String> {
                 _ => continue,
             };
             return Some(format!(
-                "{who} need its port {port}/{}: publish that port once, or without `mode: host`",
+                "{who} need the same host port {port}/{}: publish that port only once, or without \
+                 `mode: host`",
                 protocol.as_str()
             ));
         }
@@ -146,9 +150,9 @@ fn lack_of_node(state: &State, group: &Group<'_>, stack: Option<&str>) -> Option
     let reasons = summary(refused.into_iter());
     Some(match data.first() {
         Some(volume) => format!(
-            "the node that stores their data can't run them all ({reasons}): change that, or \
-             first move them with `shoal volume move {} NODE`, after removing any constraint that \
-             holds them there",
+            "the node that stores their data can't run them all ({reasons}): fix that, or remove \
+             any constraint that ties them to the node and move them with `shoal volume move {} \
+             NODE`",
             volume.name
         ),
         None => format!(

@@ -22,13 +22,14 @@ use shoal_store::{State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The most paths of one version. Their records are all written in the entry that commits it.
+/// Maximum number of host paths in one version. Their records are all written in the entry that
+/// commits the version.
 const PATHS_MAX: usize = 500;
 
 /// Maximum number of errors that one refusal lists.
 const ERRORS_MAX: usize = 20;
 
-/// What a deployment does about its paths.
+/// A deployment's plan for the host paths that it bind-mounts.
 #[derive(Debug, Default)]
 pub struct PathPlan {
     answers: PathAnswers,
@@ -46,7 +47,7 @@ pub fn questions(state: &State, items: &[&Item]) -> Result<PathQuestions, Failur
     let sources = specs(items).flat_map(|spec| binds::sources(&spec.task).map(String::as_str));
     let mut paths: BTreeSet<_> = specs(items).flat_map(|spec| tracked(&spec.task)).collect();
     if paths.len() > PATHS_MAX {
-        let text = format!("a stack can bind at most {PATHS_MAX} host paths: split it");
+        let text = format!("a stack can bind at most {PATHS_MAX} host paths: split the stack");
         return Err(Failure::invalid(text));
     }
     paths.extend(sources.take(PATHS_MAX));
@@ -157,8 +158,8 @@ impl PathPlan {
     fn edits<'a>(&self, state: &'a State, ids: &'a dyn IdSource) -> PathEdits<'a> {
         let mut edits = PathEdits::new(state, ids);
         self.tracked.iter().for_each(|path| edits.note(path, &self.answers));
-        // If a recorded owner no longer has the path, it no longer has the earlier service's data
-        // either.
+        // Drop recorded owners that lack the path, because they don't have the earlier service's
+        // data any more either.
         for path in self.new.keys() {
             edits.at(path).holders.retain(|it| !self.lacks(it.node_id, path));
         }
@@ -230,20 +231,20 @@ impl PathPlan {
         let way_out = if lacking.is_empty() || (bind.rule.is_none() && !others.is_empty()) {
             return None;
         } else if spec.mode == ServiceMode::Global {
-            "create it there (`mkdir -p`), or keep the service away with a constraint".to_owned()
+            "create it there (`mkdir -p`), or add a constraint that excludes such nodes".to_owned()
         } else if !others.iter().all(is_silent) {
             return None;
         } else if !others.is_empty() {
             let silent = names(state, &others);
-            format!("it may be on {silent}, so wait for an answer from there, or create it")
+            format!("it may be on {silent}; wait for a response from there, or create the path")
         } else if !limit.homes.is_empty() {
             format!(
-                "its data belongs there, so mount its disk, create it there, or name another \
-                 node with `shoal node assign-path NODE {source}`"
+                "the path's data is assigned there; mount its disk, create the path there, or \
+                 assign another node with `shoal node assign-path NODE {source}`"
             )
         } else {
-            "a bind is a path on the server, so correct it, create it on the node that is to run \
-             the service (a directory with `mkdir -p`), or use a named volume"
+            "a bind mount refers to a path on the server; correct the path, create it on the node \
+             that will run the service (`mkdir -p` for a directory), or use a named volume"
                 .to_owned()
         };
         Some(format!("which does not exist on {}: {way_out}", names(state, &lacking)))
@@ -294,16 +295,16 @@ impl PathPlan {
         (rivals.len() > 1).then(|| {
             format!(
                 "which is not the same on {}: specify which node has the data with `shoal node \
-                 assign-path NODE {source}`, or give the mount `x-shared: true` if it is shared \
-                 storage, or make it read-only",
+                 assign-path NODE {source}`, set `x-shared: true` on the mount if it is shared \
+                 storage, or make the mount read-only",
                 names(state, &rivals)
             )
         })
     }
 
-    /// Returns the nodes that a task could run on, if they don't all have the same files. The node
-    /// that claims to have files is not chosen automatically, because any node could then attract
-    /// the task.
+    /// Returns the nodes that a task could run on if they don't all have the same files, or else an
+    /// empty set. A node is never chosen just because it reports having files, because any node
+    /// could then attract the task.
     fn differing(&self, nodes: &BTreeSet<NodeId>, bind: HostBind<'_>) -> BTreeSet<NodeId> {
         let reports = nodes.iter().filter_map(|id| Some((*id, self.report(*id, bind.source)?)));
         let able = reports.filter(|(_, it)| bind.is_provided || it.kind == PathKind::Files);
@@ -329,7 +330,7 @@ impl PathPlan {
     }
 }
 
-/// Tells the user which directories are created.
+/// Returns notes that tell the user which directories are created.
 pub fn notes(state: &State, orders: &PathQuestions) -> Vec<String> {
     let paths: BTreeSet<_> = orders.values().flatten().collect();
     let note = |path: &String| {

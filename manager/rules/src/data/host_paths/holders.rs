@@ -1,4 +1,4 @@
-//! Which data a node has in its paths, and how an admin assigns a path to another node.
+//! Finds the host path data on a node, and lets an admin assign a path to another node.
 
 use super::records::PathEdits;
 use crate::data::path_reports::PathAnswers;
@@ -12,7 +12,8 @@ use shoal_store::{State, holds_node};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The paths whose data keeps a service on this node, each with the name of that service.
+/// Returns the host paths whose data pins a service to this node, each with the name of that
+/// service.
 pub fn held(state: &State, node_id: NodeId) -> BTreeSet<(&str, &str)> {
     let mut found = BTreeSet::new();
     for record in state.host_paths() {
@@ -32,7 +33,7 @@ pub fn held(state: &State, node_id: NodeId) -> BTreeSet<(&str, &str)> {
 pub fn data_path(given: &str) -> Result<String, Failure> {
     bind_path(given).filter(|path| !is_of_system(path)).ok_or_else(|| {
         Failure::invalid(format!(
-            "`{}` is not a valid data path: give the absolute path that a service binds",
+            "`{}` is not a valid data path: specify the absolute path that a service binds",
             given.escape_debug()
         ))
     })
@@ -132,7 +133,7 @@ fn check_unused(state: &State, record: &HostPath, node_id: NodeId) -> Result<(),
     })
 }
 
-/// The first few of these nodes, for a message.
+/// Formats the names of the first few of these nodes for a message.
 pub(super) fn names(state: &State, nodes: &BTreeSet<NodeId>) -> String {
     const NAMES_MAX: usize = 4;
     let mut names: Vec<_> = nodes.iter().map(|id| state.place(*id)).collect();

@@ -22,7 +22,7 @@ impl<'a> PathEdits<'a> {
         Self { state, ids, records: BTreeMap::new() }
     }
 
-    /// The record of a path, which is made if there is none.
+    /// Returns the record of a path, creating it if it does not exist.
     pub(super) fn at(&mut self, path: &str) -> &mut HostPath {
         self.records.entry(path.into()).or_insert_with(|| match self.state.host_path_at(path) {
             Some(stored) => HostPath::clone(stored),

@@ -17,7 +17,7 @@ pub fn awaited(state: &State) -> BTreeSet<&str> {
     waiting.flat_map(|task| tracked(&task.spec)).collect()
 }
 
-/// Whether the task should run, does not yet, and has a path that may be the cause.
+/// Whether the task should be running but is not yet, and has a host path that may be the cause.
 pub fn is_waiting(task: &Task) -> bool {
     task.desired <= TaskState::Running
         && task.status.state < TaskState::Running
@@ -61,7 +61,7 @@ pub fn unrecorded(state: &State, task: &Task) -> Option<Refusal> {
     let path = tracked(&task.spec).find(|path| state.host_path_at(path).is_none())?;
     Some(Refusal {
         filter: RefusalKind::Volume,
-        reason: format!("the nodes are being asked for the path `{path}`"),
+        reason: format!("checking which nodes have the path `{path}`"),
         fix: "wait".to_owned(),
         nodes: 0,
     })

@@ -1,5 +1,6 @@
-//! Three nodes, and services that bind `/srv/db`. What the nodes have there is a text with a letter
-//! for each: `-` nothing, `e` an empty directory, `s` a socket, a digit some files, `?` no answer.
+//! Tests with three nodes, and services that bind-mount `/srv/db`. A string with one character per
+//! node describes what each node has at that path: `-` nothing, `e` an empty directory, `s` a
+//! socket, a digit some files, `?` no response.
 
 use super::admission::PathPlan;
 use super::holders::assignment;
@@ -117,7 +118,8 @@ fn cluster(more: impl IntoIterator<Item = Entity>) -> State {
     State::unchecked((1..=3).map(node).chain(more).collect())
 }
 
-/// All nodes have the path, and the slots of `db` have their data on these.
+/// Returns a path record in which all nodes have the path, and the slots of `db` have their data on
+/// `nodes`, in order.
 fn held_by(nodes: &[u128]) -> Entity {
     let holders = nodes.iter().zip(1..).map(|(bits, slot)| PathHolder {
         node_id: NodeId::from_bits(*bits),

@@ -10,10 +10,11 @@ use shoal_model::{NodeId, Service, Timestamp, Volume};
 use shoal_store::{ReplicaGroup, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most services that the name of a detected group lists.
+/// Maximum number of services listed in the name of an automatically detected group.
 const NAMES_MAX: usize = 5;
 
-/// Such as "replica group `db`", or "the replica group of `db1`, `db2`, `db3`".
+/// Returns the group's display name, such as "replica group `db`", or "the replica group of `db1`,
+/// `db2`, `db3`".
 fn name(group: &ReplicaGroup<'_>) -> Sentence {
     if let Some(name) = group.declared_name {
         let stack = group.services.first().and_then(|service| service.stack());
@@ -61,7 +62,7 @@ pub fn colocated_majority(state: &State, service: &Service, now: Timestamp) -> O
     })
 }
 
-/// What the absence of a node means for each group that has a member running there.
+/// Describes the effect of losing a node on each replica group that has a member running on it.
 pub fn losses(state: &State, node_id: NodeId, now: Moment) -> Vec<GroupLoss> {
     let mut seen = BTreeSet::new();
     let groups = members_on(state, node_id, now)
@@ -102,7 +103,7 @@ pub fn losses(state: &State, node_id: NodeId, now: Moment) -> Vec<GroupLoss> {
     losses.collect()
 }
 
-/// The members that serve on other nodes.
+/// Returns the number of members that are serving on nodes other than `without`.
 fn remaining(members: &Members<'_>, without: NodeId) -> usize {
     let serving = members.all.iter().filter(|member| {
         member.task.is_some() && !matches!(member.absence, Some(Absence::NodeUnreachable(_)))
@@ -121,14 +122,14 @@ pub fn member_loss(state: &State, volume: &Volume, now: Timestamp) -> Option<Mem
     let group = name(&members.group);
     let text = if is_declared {
         format!(
-            "{left} of {size} members of {group} remain: {reset} starts this one empty, so that \
-             it can copy the data from them"
+            "{left} of {size} members of {group} remain: run {reset} to start this member empty, \
+             so that it can copy the data from the others"
         )
     } else {
         format!(
-            "{left} of {size} members of {group} remain. If they replicate each other, {reset} \
-             lets this one copy the data from them. If they are shards or separate databases, \
-             they don't have its data"
+            "{left} of {size} members of {group} remain. If they replicate each other, run \
+             {reset} so that this member can copy the data from them. If they are shards or \
+             separate databases, they don't have its data"
         )
     };
     (left > 0).then_some(MemberLoss { text, is_declared })

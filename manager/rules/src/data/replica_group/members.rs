@@ -23,7 +23,7 @@ pub struct Members<'a> {
 pub(crate) struct Member<'a> {
     pub(crate) service: &'a Service,
     pub(crate) slot: u64,
-    /// The task that is in rotation.
+    /// The member's task that is currently serving.
     pub(crate) task: Option<&'a Task>,
     /// The node that has the member's volume, or else its task.
     pub(crate) node_id: Option<NodeId>,
@@ -157,7 +157,10 @@ impl Unavailable<'_> {
                 sentence!("whose node `{node}` is restarting", node = node(id))
             }
             Absence::NodeUnreachable(id) => {
-                sentence!("whose node `{node}` the other nodes can't reach", node = node(id))
+                sentence!(
+                    "whose node `{node}` is unreachable from the other nodes",
+                    node = node(id)
+                )
             }
             Absence::ScaledAway => Sentence::public("whose service is scaled to 0"),
             Absence::NoNode => Sentence::public("which no node can run"),
@@ -192,7 +195,8 @@ fn members<'a>(state: &'a State, service: &'a Service, now: Moment) -> Vec<Membe
         }
     }
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
-    // A slot that only has a stopping task may have been scaled away.
+    // A slot that has only a stopping task may have been removed by scaling down, so keep it only
+    // if the service is short of replicas.
     let is_wanted = |tasks: &Vec<&Task>| tasks.iter().any(|it| it.desired <= TaskState::Running);
     let mut missing = replicas.saturating_sub(slots.values().filter(|it| is_wanted(it)).count());
     slots.retain(|_, tasks| {
@@ -248,7 +252,8 @@ fn member<'a>(proofs: Proofs<'a>, slot: u64, tasks: &[&'a Task]) -> Member<'a> {
             Some(Absence::NodeUnfit(id))
         }
         _ if placed.is_none() && tasks.iter().any(|task| !task.status.refusals.is_empty()) => {
-            // The task may only be waiting for the end of a move or a restore.
+            // If the volume has an operation, the task may only be waiting for a move or a restore
+            // to finish, so don't report that it has no node.
             let is_moving = volume.is_some_and(|volume| volume.status.operation.is_some());
             Some(if is_moving { Absence::NotReady } else { Absence::NoNode })
         }
@@ -257,8 +262,9 @@ fn member<'a>(proofs: Proofs<'a>, slot: u64, tasks: &[&'a Task]) -> Member<'a> {
     Member { service, slot, task, node_id, is_pinned, absence }
 }
 
-/// Passing the monitor window is permanent, but a container that has restarted since must catch up
-/// with its peers again.
+/// Returns `Absence::Unproven` if the task has not yet served for its monitor window. Passing that
+/// window is normally permanent, but a container that has restarted since must catch up with its
+/// peers again.
 fn unproven(proofs: Proofs<'_>, task: &Task) -> Option<Absence> {
     if proofs.of(task) < Proof::Window {
         return Some(Absence::Unproven(proofs.next_change(task)));

@@ -1,4 +1,4 @@
-//! The volumes and the paths of nodes that a spec writes, and what is known about them.
+//! The volumes and host paths that a spec writes to, and what is known about them.
 
 use crate::data::colocation::linking_volumes;
 use crate::data::database::Database;
@@ -10,7 +10,7 @@ use shoal_model::{ServiceSpec, TaskSpec, Volume};
 use shoal_store::State;
 use std::path::Path;
 
-/// What a service writes.
+/// A volume or host path that a service writes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Written<'a> {
     Volume(&'a str),
@@ -124,8 +124,8 @@ impl<'a> Written<'a> {
     /// The instruction that tells the user how to allow several writers of this volume or path.
     pub(super) fn key(self, state: &State) -> String {
         let Self::Volume(name) = self else {
-            return "give the mount `x-one-writer: false` in the stack's file, in the long syntax, \
-                    or the service the label `shoal.bind.TARGET=each,many-writers`"
+            return "set `x-one-writer: false` on the mount in the stack's file (long syntax), or \
+                 give the service the label `shoal.bind.TARGET=each,many-writers`"
                 .to_owned();
         };
         let command = if self.volumes(state).count() == 1 {

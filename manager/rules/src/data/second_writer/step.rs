@@ -7,11 +7,11 @@ use shoal_model::stack::{Dialect, Stack, Stage};
 use shoal_model::{RecordedStack, Service, ServiceId, ServiceMode, ServiceSpec, TaskState};
 use shoal_store::{State, holds_node};
 
-/// What one request does to services.
+/// The changes that one request makes to services.
 pub(crate) struct SpecChange<'a> {
     /// The store before the request.
     pub state: &'a State,
-    /// The specs that services get.
+    /// The new specs of the services.
     pub specs: Vec<&'a ServiceSpec>,
     /// The services that are stopped and removed before another service takes over their data.
     pub pruned: &'a [ServiceId],
@@ -21,7 +21,8 @@ pub(crate) struct SpecChange<'a> {
 struct SecondWriter<'a> {
     data: Written<'a>,
     spec: &'a ServiceSpec,
-    /// The service that writes the data too. `None`: another task of the same service does.
+    /// The other service that writes the data, or `None` if the other writer is a task of the same
+    /// service.
     beside: Option<&'a ServiceSpec>,
     /// Both writers are servers of one database.
     is_server: bool,
@@ -151,7 +152,8 @@ impl<'a> SpecChange<'a> {
 }
 
 impl SecondWriter<'_> {
-    /// Whether even Docker's clients are refused.
+    /// Whether this second writer is dangerous enough to be refused even in requests from Docker's
+    /// clients.
     fn is_grave(&self, state: &State) -> bool {
         let mut both = self.beside.into_iter().chain([self.spec]);
         self.is_server
@@ -163,14 +165,17 @@ impl SecondWriter<'_> {
         let (data, name) = (self.data, &self.spec.name);
         let (what, way_out) = match self.beside {
             Some(ServiceSpec { name: other, .. }) => (
-                format!("service `{name}` would be a second writer of {data}, beside `{other}`"),
+                format!(
+                    "service `{name}` would be a second writer of {data}, in addition to `{other}`"
+                ),
                 format!(
                     "mount it read-only, use other data, or first remove `{other}` or its mount"
                 ),
             ),
             None => (
                 format!("several tasks of service `{name}` would write {data}"),
-                "run one replica, or give each its own with `{{.Task.Slot}}` in the name"
+                "run one replica, or give each replica its own data with `{{.Task.Slot}}` in the \
+                 name"
                     .to_owned(),
             ),
         };
@@ -183,11 +188,11 @@ impl SecondWriter<'_> {
         let cost = self.cost_of_sharing(state).unwrap_or_default();
         format!(
             "{what}. That is fine for uploads, but corrupts a database: {way_out}. If the data is \
-             for sharing, {key}{cost}"
+             meant to be shared, {key}{cost}"
         )
     }
 
-    /// Says that sharing keeps all replicas on one node, and how else they could run.
+    /// Explains that sharing keeps all replicas on one node, and describes the alternatives.
     fn cost_of_sharing(&self, state: &State) -> Option<String> {
         (self.beside.is_none() && self.data.links(state, self.spec)).then_some(())?;
         let mut text = ". All replicas then run on one node, and stop when it fails".to_owned();
@@ -200,7 +205,8 @@ impl SecondWriter<'_> {
                          write `x-shared: many-writers`";
             }
         }
-        // A stack never returns from Compose's defaults to Swarm's.
+        // Suggest Swarm's defaults only for a new stack or one that already has them, because a
+        // stack never switches back from Compose's defaults.
         let stack = stack_of(self.spec)?;
         if state.stack_by_name(stack).is_none_or(|it| it.dialect == Dialect::Swarm) {
             text += ". If the file was written for Swarm, `x-dialect: swarm` at its top gives each \
@@ -242,13 +248,13 @@ fn have_shared(state: &State, data: Written<'_>, spec: &ServiceSpec, other: &Ser
     has_run.is_some_and(|service| other.meta.version < service.meta.version)
 }
 
-/// The service's spec, or the one before if its last change has scaled it to 0.
+/// Returns the service's spec, or its previous spec if the last change scaled the service to 0.
 fn last_running(service: &Service) -> Option<&ServiceSpec> {
     [&service.spec].into_iter().chain(service.previous_spec.as_deref()).find(|it| !is_stopped(it))
 }
 
 /// Returns the service's spec in its stack's current version, which this rule has already accepted.
-/// That is not true of a rollback, which omits services.
+/// Returns `None` if that version is a rollback, because a rollback omits services.
 fn in_file<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
     let stack = state.stack_by_name(stack_of(spec)?).filter(|it| it.current.restores.is_none())?;
     declared(state, stack).find(|declared| declared.name == spec.name)

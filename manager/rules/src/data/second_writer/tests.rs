@@ -1,4 +1,4 @@
-//! Each case has the services that exist, and the specs that a request gives to services.
+//! Each test case lists the existing services, and the new specs in a request.
 
 use super::step::SpecChange;
 use shoal_model::messages::netstate::STACK_LABEL;
@@ -108,7 +108,8 @@ fn an_earlier_version_does_not_bring_its_data_to_todays_replicas() {
     assert_eq!(restored(spec("data", "db 3")), ServiceMode::Replicated { replicas: 3 });
 }
 
-/// The refusal, if there is one. The services in `before` were last changed in that order.
+/// Returns the refusal of the request, if any. The services in `before` are listed in the order of
+/// their last change.
 fn evaluate(data: &str, before: &str, request: &str, is_strict: bool) -> Option<String> {
     let (mut services, mut pruned) = (Vec::new(), Vec::new());
     for (number, line) in (1_u64..).zip(before.split_terminator(';')) {
@@ -146,7 +147,7 @@ fn spec(data: &str, line: &str) -> ServiceSpec {
         mount.kind = MountKind::Bind { source: data.to_owned(), propagation: Default::default() };
         let rule =
             BindRule { data: BindData::One, is_made_once: false, has_many_writers: has("many") };
-        // A database is recognised without a rule.
+        // A database gets no placement rule by default, because it is recognised without one.
         if has("many") || !has("mysql") {
             spec.task.binds.insert(mount.target.clone(), rule);
         }

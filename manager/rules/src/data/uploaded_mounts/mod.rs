@@ -1,4 +1,4 @@
-//! What tasks write to their nodes' copies of uploaded bind mounts. See
+//! Tracks the changes that tasks make to their nodes' copies of uploaded bind mounts. See
 //! docs/reference/bind-mounts.md.
 //!
 //! * `scan`: the leader's queries to nodes about their copies, and what it stores from the

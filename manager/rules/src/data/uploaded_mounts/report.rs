@@ -33,7 +33,7 @@ pub fn of_service<'a>(state: &'a State, service: &'a Service) -> Vec<Report<'a>>
     reports
 }
 
-/// The local volumes of the node with written copies that no service mounts any more.
+/// Returns the node's local volumes that contain modified copies which no service mounts any more.
 pub fn set_aside(state: &State, node_id: NodeId) -> Vec<String> {
     let here = written(state).filter(|copy| copy.node_id == node_id);
     let unused = here.filter(|copy| !state.live_services().any(|it| mounts(&it.spec.task, copy)));
@@ -49,7 +49,7 @@ impl Report<'_> {
     /// Returns a one-line reason, which contains no file name chosen by a task.
     pub fn reason(&self) -> Sentence {
         let effect = if self.is_missed {
-            "its tasks on other nodes don't see that"
+            "the service's tasks on other nodes don't see those writes"
         } else {
             "those writes would be lost with the node"
         };
@@ -66,16 +66,16 @@ impl Report<'_> {
     /// Returns advice for the user. It omits the end of the volume's name, which would let a viewer
     /// confirm a guess at the files' content.
     pub fn way_out(&self) -> String {
-        let keep = "If that is data, make it a volume: see \"What tasks write\" in the reference \
-                    on relative bind mounts.";
+        let keep = "To keep what was written, move it to a volume: see \"What tasks write\" in the \
+             reference on relative bind mounts.";
         if !self.is_missed {
             return keep.to_owned();
         }
         let volume = copy_name(&self.copy.image);
         format!(
-            "{keep} `shoal svc update --force {}` brings the tasks to that node, if it can take \
-             them and they have written nothing on their own. To discard the data, remove the \
-             volume `{}…` there.",
+            "{keep} To move the tasks to that node, run `shoal svc update --force {}`; this works \
+             if the node can run them and they have written nothing on their current nodes. To \
+             discard the data, remove the volume `{}…` on that node.",
             self.service.spec.name,
             volume.trim_end_matches(|letter: char| letter.is_ascii_hexdigit())
         )

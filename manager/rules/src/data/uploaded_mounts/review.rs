@@ -17,7 +17,7 @@ use std::path::Path;
 pub struct Review<'a> {
     pub state: &'a State,
     pub stack: &'a str,
-    /// The tasks of its services, once the version is deployed.
+    /// The task specs that the stack's services will have once the version is deployed.
     pub specs: Vec<&'a TaskSpec>,
     /// The paths that are uploaded bind mounts although the file does not say so.
     pub guessed_paths: &'a [String],
@@ -92,19 +92,20 @@ impl<'a> Review<'a> {
         let ways_out = self.ways_out(copy, written, path.map(String::as_str));
         match path {
             Some(path) if is_refused => Err(Failure::precondition(format!(
-                "{fact}, and would lose that, because the content, the modes or the `:ro` of \
-                 `{path}` have changed here. {ways_out}, or add `--ignore-existing-data` this once"
+                "{fact}, which would be lost because this deployment changes the content, the \
+                 file modes or the `:ro` of `{path}`. {ways_out}, or add `--ignore-existing-data` \
+                 this once"
             ))),
             None if is_refused => Err(Failure::precondition(format!(
-                "{fact}, and would lose that, because the mount has another source now. {ways_out}"
+                "{fact}, which would be lost because the mount now has a different source. \
+                 {ways_out}"
             ))),
-            _ if stays => {
-                Ok(path
-                    .map(|_| format!("{fact}, which no backup and no other node has. {ways_out}")))
-            }
+            _ if stays => Ok(path.map(|_| {
+                format!("{fact}, which is not backed up and exists on no other node. {ways_out}")
+            })),
             _ => Ok(Some(format!(
-                "{fact}. New tasks start without that; it is kept in the local volume `{}` of \
-                 that node",
+                "{fact}. New tasks start without that data; it is kept in the local volume `{}` \
+                 on that node",
                 copy_name(&copy.image)
             ))),
         }
@@ -121,10 +122,11 @@ impl<'a> Review<'a> {
         );
         if is_refused && self.state.ready_node(copy.node_id).is_some() {
             return Err(Failure::precondition(format!(
-                "{fact}: try again, or replace it anyway with `--ignore-existing-data`"
+                "{fact}: try again, or replace the mount's files anyway with \
+                 `--ignore-existing-data`"
             )));
         }
-        Ok(format!("{fact}. If one has, the data stays there, and `shoal status` will list it"))
+        Ok(format!("{fact}. Any written data stays on that node, and `shoal status` will list it"))
     }
 
     /// Whether the copy has the files that the stack has had until now. If no service mounts the
@@ -151,13 +153,14 @@ impl<'a> Review<'a> {
             })
     }
 
-    /// The tasks of the services that the stack has now.
+    /// Returns the task specs of the stack's current services.
     fn present(&self) -> impl Iterator<Item = &'a TaskSpec> {
         let services = self.state.services_of_stack(self.stack).into_iter();
         services.filter(|service| !service.pending_delete).map(|service| &service.spec.task)
     }
 
-    /// `path` is the copy's path, if the version still includes it.
+    /// Returns advice on what the user can do about a modified copy. `path` is the copy's path, if
+    /// the version still includes it.
     fn ways_out(&self, copy: &ProjectCopy, written: &Written, path: Option<&str>) -> String {
         let adoption = |volume: &str, edit: &str| {
             format!(
@@ -179,14 +182,13 @@ impl<'a> Review<'a> {
                 &format!("write `x-paths: {{{path}: data}}`, "),
             ),
             (Written::InDirectory(_), None, Some(volume)) => adoption(volume, ""),
-            _ => {
-                "undo any change of that bind, until you have moved the data to a volume".to_owned()
-            }
+            _ => "undo any change to that bind mount until you have moved the data to a volume"
+                .to_owned(),
         };
         let leave = path.map_or("add `--ignore-existing-data`".to_owned(), |path| {
             format!("write `x-paths: {{{path}: files}}`")
         });
-        format!("If that is data, {keep}. If it can be left behind, {leave}")
+        format!("To keep that data, {keep}. If it can be left behind, {leave}")
     }
 }
 

@@ -25,9 +25,9 @@ pub fn check(state: &State, request: &DeployStack, items: &[&Item]) -> Result<()
         if let Some(copy) = gained.filter(|_| !request.spared.contains(&spec.name)) {
             return Err(Failure::precondition(escaped(&format!(
                 "deployers could write to the uploaded bind mount at `{}` on node `{}`, and its \
-                 files would be used with an admin's rights ({right}). Add `:ro` to all mounts of \
-                 that path, or change a file in it: either gives a fresh copy. If you trust the \
-                 current copy, give the right with `shoal svc update` first",
+                 files would be used with an admin's rights ({right}). To get a fresh copy of the \
+                 files, add `:ro` to all mounts of that path, or change a file in it. If you \
+                 trust the current copy, grant the right with `shoal svc update` first",
                 copy.target,
                 state.node_name(copy.node_id)
             ))));

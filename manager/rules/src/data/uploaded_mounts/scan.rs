@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 /// Each node's response. Nodes that did not respond are omitted.
 pub type CopyAnswers = BTreeMap<NodeId, CopyReports>;
 
-/// The images that each node is asked about: those of one stack, or all.
+/// Returns the images to query on each node: those of `stack`, or those of all stacks if it is
+/// `None`.
 pub fn questions(state: &State, stack: Option<&str>) -> BTreeMap<NodeId, Vec<String>> {
     let mut questions = BTreeMap::<_, Vec<_>>::new();
     for copy in state.project_copies().filter(|it| stack.is_none() || it.stack.as_deref() == stack)
@@ -58,7 +59,7 @@ pub(super) fn mounts(spec: &TaskSpec, copy: &ProjectCopy) -> bool {
     spec.container.image_mounts.iter().any(|mount| mount.image == copy.image)
 }
 
-/// Whether a task has the copy now.
+/// Whether a task is currently using the copy.
 pub(super) fn is_in_use(state: &State, copy: &ProjectCopy) -> bool {
     state.tasks_by_node(copy.node_id).any(|task| holds_node(task) && mounts(&task.spec, copy))
 }

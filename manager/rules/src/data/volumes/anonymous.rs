@@ -12,7 +12,7 @@ use shoal_store::State;
 use std::cmp::Reverse;
 use std::path::Path;
 
-/// An anonymous volume that a program has written to, and the task that has it.
+/// An anonymous volume that a program has written to, and the task that owns it.
 pub struct Unprotected<'a> {
     task: &'a Task,
     volume: &'a AnonymousVolume,
@@ -90,7 +90,8 @@ pub(super) fn in_use<'a>(
 }
 
 impl Unprotected<'_> {
-    /// Returns a one-line reason. The path is reported by the node, so it goes after the colon.
+    /// Returns a one-line reason. The path is reported by the node, so it is placed after the
+    /// colon, apart from Shoal's own text.
     pub fn reason(&self) -> Sentence {
         sentence!(
             "service `{service}` keeps data in an anonymous volume, which would be lost with its \
@@ -104,7 +105,7 @@ impl Unprotected<'_> {
     pub fn way_out(&self, state: &State) -> String {
         format!(
             "If that data matters, mount a named volume at its path, and deploy with \
-             --ignore-existing-data. Then bring the files in:\n  {}",
+             --ignore-existing-data. Then import the files:\n  {}",
             self.adoption(state)
         )
     }

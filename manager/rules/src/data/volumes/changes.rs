@@ -1,4 +1,4 @@
-//! The changes of a volume that both the user and the leader's loop make.
+//! Volume changes that are shared by user requests and the leader's loop.
 
 use shoal_model::cluster::level;
 use shoal_model::store::command::{Object, StoreAction};
@@ -14,7 +14,7 @@ pub fn update(volume: Volume) -> StoreAction {
     StoreAction::Update(Object::Volume(Box::new(volume)))
 }
 
-/// An operation at its first step, whose primary node is reachable.
+/// Creates an operation at its first step, for a volume whose primary node is reachable.
 pub const fn operation(
     id: OperationId,
     source: DataSource,
@@ -122,11 +122,11 @@ pub fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy)
 
 /// Requests a backup, replacing any that is running.
 pub fn want_backup(backups: &mut Backups, id: OperationId, now: Timestamp) {
-    fail_backup(backups, "a newer request has taken its place".to_owned(), now);
+    fail_backup(backups, "a newer request has replaced it".to_owned(), now);
     backups.wanted = Some(id);
 }
 
-/// The other volumes of the group whose backups can be made together with this one's.
+/// Returns the other volumes in the group that can be backed up together with this volume.
 pub fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
     let able = others.filter(|other| {
@@ -175,7 +175,8 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
     }
     if old.copies != new.copies || old.snapshots != new.snapshots {
         status.problem = None;
-        // A conversion waits after the last one, but need not wait with other settings.
+        // Forget the last conversion. A new conversion normally waits for a while after the
+        // previous one, but that delay is not needed once the settings have changed.
         status.last_operation.take_if(|operation| operation.source == DataSource::Holder);
     }
     if new.copies.is_none() {
@@ -185,11 +186,14 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
         new.copies.as_ref().is_some_and(|copies| copies.failover_within.is_some());
 }
 
-/// Why the primary node can't work with the volume's repository now.
+/// Returns why the primary node can't currently use the volume's backup repository, if there is a
+/// reason.
 pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
     let name = &volume.name;
     if volume.policy.backup.is_none() {
-        Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+        Some(format!(
+            "it has no backup repository: set one with `shoal volume backup {name} --to URL`"
+        ))
     } else if volume.newer_copy().is_some() {
         Some("a standby copy has newer data than its primary node: see `shoal status`".to_owned())
     } else if volume.status.doubt.is_some() {
@@ -200,7 +204,7 @@ pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
         let Some(holder) = state.node(volume.node_id) else {
             return Some("its node was removed from the cluster".to_owned());
         };
-        holder.is_down().then(|| format!("its node `{}` does not answer", holder.display_name()))
+        holder.is_down().then(|| format!("its node `{}` does not respond", holder.display_name()))
     }
 }
 

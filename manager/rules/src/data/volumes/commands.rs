@@ -20,8 +20,9 @@ pub(crate) enum Hook {
 /// A command that may not run.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a deployer has set its command `{flag}`, and service `{service}` now has more rights than a deployer: as an admin, read \
-     the commands with `shoal volume inspect --cluster {volume}`, and declare them in `x-backup`, or remove them all and set them again"
+    "its `{flag}` command was set by a deployer, but service `{service}` now has more rights than \
+     a deployer. As an admin, review the commands with `shoal volume inspect --cluster {volume}`; \
+     then declare them in `x-backup`, or remove them all and set them again"
 )]
 pub struct HeldCommand {
     flag: &'static str,
@@ -60,7 +61,8 @@ pub(super) fn has_deployers(volume: &Volume, policy: &VolumePolicy, is_by_deploy
     })
 }
 
-/// Whether a deployer may have written what the services of the volume's stack declare.
+/// Whether the declarations in the services of the volume's stack may have been written by a
+/// deployer.
 pub fn is_declared_by_deployer(state: &State, volume: &Volume) -> bool {
     let mut services = volume.stack().into_iter().flat_map(|stack| state.services_of_stack(stack));
     let later = Later::new(state);

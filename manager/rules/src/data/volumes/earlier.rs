@@ -1,5 +1,5 @@
-//! Decides what a deployment's new volumes do about existing backups with the same name. Does no
-//! I/O.
+//! Decides how a deployment handles existing backups that have the same name as one of its new
+//! volumes. Does no I/O.
 //!
 //! A new volume gets a new id, and old backups are deleted by volume id. So no decision here can
 //! cause a backup to be deleted.
@@ -13,7 +13,7 @@ use shoal_model::volume::restore::Pick;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most earlier volumes of one name that are shown.
+/// Maximum number of earlier volumes with the same name that are shown.
 const SHOWN_MAX: usize = 10;
 
 /// The result of looking up a new volume's name in a repository.
@@ -22,11 +22,12 @@ pub(crate) struct Finding<'a> {
     pub(crate) name: &'a str,
     pub(crate) location: &'a str,
     pub(crate) list: &'a Result<Vec<ListedBackup>, RpcError>,
-    /// A restore of it has failed, so it is known to have had backups.
+    /// Whether a restore of this volume has already failed, which shows that it has had backups.
     pub(crate) was_tried: bool,
 }
 
-/// The deployment goes on only if there are no `objections`.
+/// The decision about existing backups of new volumes. The deployment continues only if there are
+/// no `objections`.
 #[derive(Debug, Default)]
 pub(crate) struct BackupDecision<'a> {
     /// The backups to restore, by the name of the volume.
@@ -35,7 +36,7 @@ pub(crate) struct BackupDecision<'a> {
     pub(crate) objections: Vec<String>,
 }
 
-/// The decision for a user who has not chosen.
+/// Returns the decision for a user who has not yet said whether to restore the existing backups.
 pub(crate) fn offer<'a>(findings: &[Finding<'a>], now: Timestamp) -> BackupDecision<'a> {
     let mut decision = BackupDecision::default();
     let criteria = Criteria { pick: &Pick::Undisputed, until: None, listed_at: now, now };
@@ -72,8 +73,8 @@ pub(crate) fn offer_command<'a>(
         decision.warnings.extend(own.warnings);
         if !own.objections.is_empty() {
             decision.objections.push(format!(
-                "{}. For that data, first run `shoal volume restore {name} --from {location} \
-                 --secret SECRET` as an admin. To start empty, {empty}",
+                "{}. To restore that data, first run `shoal volume restore {name} --from \
+                 {location} --secret SECRET` as an admin. To start empty, {empty}",
                 finding.describe()
             ));
         }
@@ -81,7 +82,8 @@ pub(crate) fn offer_command<'a>(
     decision
 }
 
-/// The decision for a user who wants the data back, and may have named some `snapshots`.
+/// Returns the decision for a user who wants to restore the data, and may have specified some
+/// `snapshots`.
 pub(crate) fn choose<'a>(
     findings: &[Finding<'a>],
     snapshots: &[String],
@@ -113,14 +115,16 @@ pub(crate) fn choose<'a>(
     }
     for start in snapshots {
         if !decision.chosen.values().any(|backup| backup.snapshot.starts_with(start)) {
-            decision.objections.push(format!("no new volume can get snapshot `{start}`"));
+            decision
+                .objections
+                .push(format!("snapshot `{start}` can't be restored to any new volume"));
         }
     }
     decision.warnings.extend(split_warning(&decision.chosen));
     decision
 }
 
-/// Such as "snapshot 1a2b3c4d of 2026-03-01 14:00:00 UTC, made on server1".
+/// Describes a backup, as in "snapshot 1a2b3c4d of 2026-03-01 14:00:00 UTC, made on server1".
 pub(crate) fn describe(backup: &ListedBackup) -> String {
     let ListedBackup { snapshot, at, host, caveat, .. } = backup;
     let caveat = caveat.map(|caveat| format!(", {}", caveat.describe())).unwrap_or_default();
@@ -132,8 +136,8 @@ fn split_warning(chosen: &BTreeMap<&str, &ListedBackup>) -> Option<String> {
         let mut others = backup.with.iter().filter_map(|other| chosen.get(other.as_str()));
         let other = others.find(|it| it.instant.is_none() || it.instant != backup.instant)?;
         Some(format!(
-            "a task has written volumes `{name}` and `{}` together, but their backups are not \
-             from the same instant: check the data",
+            "a task has written to both volumes `{name}` and `{}`, but their backups are not from \
+             the same instant: check the data",
             other.volume
         ))
     })
@@ -177,7 +181,8 @@ impl<'a> BackupDecision<'a> {
 }
 
 impl<'a> Finding<'a> {
-    /// A repository that does not exist yet is no error.
+    /// Returns the error from listing the repository, if any. A repository that does not exist yet
+    /// is not an error.
     fn error(&self) -> Option<&'a RpcError> {
         self.list.as_ref().err().filter(|err| err.code != ErrorCode::NotFound)
     }
@@ -197,7 +202,10 @@ impl<'a> Finding<'a> {
     fn describe_choice(&self) -> String {
         let newest = self.backups().into_iter().max_by_key(|it| (it.caveat.is_none(), it.at));
         let id = newest.map(|backup| short(&backup.snapshot)).unwrap_or_default();
-        format!("{}. A restore must name the right one, as in --restore={id}", self.describe())
+        format!(
+            "{}. To restore, specify the right backup, for example --restore={id}",
+            self.describe()
+        )
     }
 
     /// Describes the last backup of each volume that has had this name. The newest one overall may
@@ -222,8 +230,8 @@ impl<'a> Finding<'a> {
         let shown: Vec<_> = last.into_iter().take(SHOWN_MAX).map(describe).collect();
         let what = match volumes.len() {
             0 => return format!("volume `{name}` has no backups in `{location}`"),
-            1 => "of that name. The last is",
-            _ => "of that name from several sources. The last of each are",
+            1 => "of a volume with that name. The latest is",
+            _ => "of several volumes with that name. The latest of each are",
         };
         format!("volume `{name}` is new, but `{location}` has backups {what} {}", shown.join("; "))
     }
@@ -234,8 +242,8 @@ mod tests {
     use super::*;
     use shoal_model::{OperationId, VolumeId};
 
-    /// A list is the name of an error, or its backups: `a2` is that of the earlier volume `a` at
-    /// the instant 2.
+    /// Builds the result of a listing from `words`, which is either the name of an error or a list
+    /// of backups. For example, `a2` is a backup of the earlier volume `a` at time 2.
     fn list(name: &str, other: &str, words: &str) -> Result<Vec<ListedBackup>, RpcError> {
         let backup = |word: &str| {
             let instant: u8 = word[1..].parse().unwrap();
@@ -259,7 +267,8 @@ mod tests {
         }
     }
 
-    /// `expected` is `stop`, or the chosen snapshots with a `!` for each warning.
+    /// Checks the decision for the volumes `db` and `wal`. `expected` is `stop`, or the chosen
+    /// snapshots with a `!` for each warning.
     #[track_caller]
     fn check([db, wal]: [&str; 2], restore: Option<&str>, expected: &str) {
         let lists = [("db", list("db", "wal", db)), ("wal", list("wal", "db", wal))];

@@ -1,4 +1,4 @@
-//! What a failover would do, and whether the leader may start it automatically.
+//! Plans the failover of a volume, and decides whether the leader may start it automatically.
 //!
 //! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same
 //! function, so they can't disagree.
@@ -33,9 +33,9 @@ pub struct Failover<'a> {
 pub struct Part<'a> {
     pub volume: &'a Volume,
     source: DataSource,
-    /// The snapshot that its group has in common.
+    /// The snapshot that all volumes in this volume's consistency group have in common.
     snapshot: Option<u128>,
-    /// The time of the copy, if it gets one.
+    /// The time of the standby copy that the volume fails over to, if it uses one.
     as_of: Option<Timestamp>,
 }
 
@@ -124,15 +124,17 @@ impl ToSentence for NoFailover {
     fn to_sentence(&self) -> Sentence {
         match self {
             Self::NotAsked => Sentence::public("automatic failover is not enabled for it"),
-            Self::HolderRemoved => Sentence::public("its node was removed, perhaps while it ran"),
+            Self::HolderRemoved => {
+                Sentence::public("its node was removed, possibly while still running")
+            }
             Self::NoTask => Sentence::public("no service has a task that needs it"),
             Self::FenceTooSlow { wait } => sentence!(
                 "fencing alone takes {wait}, so raise `--failover-within`",
                 wait = Sentence::public(format!("{wait:?}"))
             ),
             Self::NoQuorum { holder } => sentence!(
-                "without its node `{holder}` the managers have no quorum, so use three managers \
-                 or move the volume to a worker",
+                "the managers would lose quorum without the volume's node `{holder}`; use three \
+                 managers or move the volume to a worker",
                 holder = Sentence::public(holder)
             ),
             Self::NoWholeCopy => Sentence::public("it has no complete standby copy"),
@@ -151,13 +153,13 @@ impl ToSentence for NoFailover {
                 node = Sentence::public(node)
             ),
             Self::NoCopies { name } => sentence!(
-                "volume `{name}` has no copies (add them with `shoal volume update {name} \
-                 --copies 1`, or use `--apart` there if the task can start with it empty)",
+                "volume `{name}` has no standby copies (add one with `shoal volume update {name} \
+                 --copies 1`, or set `--apart` on that volume if the task can start with it empty)",
                 name = Sentence::name(name)
             ),
             Self::DifferentInstants { one, other, node } => sentence!(
-                "the copies of `{one}` and `{other}` on node `{node}` are not from the same \
-                 instant",
+                "the standby copies of `{one}` and `{other}` on node `{node}` are not from the \
+                 same instant",
                 one = Sentence::name(one),
                 other = Sentence::name(other),
                 node = Sentence::public(node)
@@ -170,8 +172,8 @@ impl ToSentence for NoFailover {
                 sentence!("volume `{name}` lacks `--failover-within`", name = Sentence::name(name))
             }
             Self::NotFenced { task, name } => sentence!(
-                "`{task}` mounts volume `{name}` and is not fenced, so give its service \
-                 `--on-partition stop`",
+                "`{task}` mounts volume `{name}` and is not fenced; set `--on-partition stop` on \
+                 its service",
                 task = Sentence::name(task),
                 name = Sentence::name(name)
             ),
@@ -181,12 +183,12 @@ impl ToSentence for NoFailover {
                 name = Sentence::name(name)
             ),
             Self::CopyTooOld { name } => sentence!(
-                "by the time fencing completes, the copy of `{name}` would be older than \
+                "by the time fencing completes, the standby copy of `{name}` would be older than \
                  `--failover-within` allows",
                 name = Sentence::name(name)
             ),
             Self::CopyDamaged { name, node } => sentence!(
-                "the copy of `{name}` on node `{node}` is damaged",
+                "the standby copy of `{name}` on node `{node}` is damaged",
                 name = Sentence::name(name),
                 node = Sentence::public(node)
             ),
@@ -196,7 +198,7 @@ impl ToSentence for NoFailover {
                 node = Sentence::public(node)
             ),
             Self::Reverted { name } => sentence!(
-                "you must first choose which of the conflicting data of volume `{name}` to use; \
+                "volume `{name}` has conflicting data, and you must first choose which to use; \
                  see `shoal status`",
                 name = Sentence::name(name)
             ),
@@ -206,14 +208,14 @@ impl ToSentence for NoFailover {
                 name = Sentence::name(name)
             ),
             Self::DataMissing => Sentence::public(
-                "its node has lost the data but still answers, so use `shoal volume failover`",
+                "its node has lost the data but still responds; use `shoal volume failover`",
             ),
         }
     }
 }
 
 impl Failover<'_> {
-    /// The operation that carries one of the parts out.
+    /// Returns the operation that performs one part of the failover.
     pub fn operation(&self, part: &Part<'_>, id: OperationId, now: Timestamp) -> Operation {
         Operation {
             snapshot: part.snapshot,
@@ -229,7 +231,7 @@ impl Failover<'_> {
             .find(|volume| volume.status.damaged_copies.contains(&self.target))
     }
 
-    /// The time of its oldest copy.
+    /// Returns the time of the oldest copy that the failover uses.
     pub(crate) fn as_of(&self) -> Option<Timestamp> {
         self.parts.iter().filter_map(|part| part.as_of).min()
     }
@@ -241,19 +243,19 @@ pub fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)
     volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
 }
 
-/// What a person can do instead of a failover to a damaged copy.
+/// Returns advice on what the user can do instead of failing over to a damaged copy.
 pub fn way_around_damage(state: &State, volume: &Volume) -> String {
     match sound_copies(volume).max_by_key(|(_, as_of)| *as_of) {
         Some((id, _)) => format!("node `{}` has an intact copy", state.node_name(id)),
         None if backup_as_of(state, volume).is_some() => {
-            "`shoal volume restore` restores a backup instead".to_owned()
+            "use `shoal volume restore` to restore a backup instead".to_owned()
         }
         None => format!("only node `{}` has intact data", state.node_name(volume.node_id)),
     }
 }
 
-/// The failover of `volume` to `node`. `is_holder_lost`: none of the data can come from the primary
-/// node.
+/// Plans the failover of `volume` to `node`. `is_holder_lost` means that none of the data can come
+/// from the primary node.
 pub fn plan<'a>(
     state: &'a State,
     volume: &'a Volume,
@@ -388,8 +390,8 @@ pub fn automatic<'a>(
     })
 }
 
-/// The volume as users are shown it: with the result of [`automatic`], and with any conflict
-/// between the disks and its record.
+/// Returns the volume as it is shown to users: with the result of [`automatic`], and with any
+/// conflict between the disks and its record.
 pub fn with_outcome(state: &State, volume: &Volume, now: Timestamp) -> Volume {
     let mut shown = volume.clone();
     shown.status.failover_outcome = volume
@@ -465,12 +467,12 @@ fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFa
     Ok(())
 }
 
-/// The time from the loss of the primary node until the leader may fail over. The copies age
-/// meanwhile.
+/// Returns the time from the loss of the primary node until the leader may fail over. The standby
+/// copies grow older during this wait.
 fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, NoFailover> {
     let Heartbeats { fence_timeout, down_limit, .. } = state.heartbeats();
-    // See `DownNodes`: the time by which the slowdown stretches the node timeout does not count
-    // towards the fence.
+    // When heartbeats are slowed down, the node timeout is extended. That extra time does not count
+    // towards the fencing delay, so add it here. See `DownNodes`.
     let fence = fence_timeout + fencing::MARGIN + (down_limit - down_limit / state.slowdown());
     let waits = state.volume_claimants(volume).into_iter().map(|(service, _)| {
         service.spec.down_limit_ms.map_or(fence, |limit| fence.max(Duration::from_millis(limit)))

@@ -12,22 +12,23 @@ use shoal_model::{Task, TaskState, Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// A task that has shown that it works counts as fully started after this time. This is also the
-/// retry delay for a failed first backup.
+/// A task that listens on its port or passes its health check counts as fully started after this
+/// time. This is also the retry delay for a failed first backup.
 const WAIT_MIN: Duration = Duration::from_secs(3);
 /// A task with neither a port nor a health check counts as fully started after this time.
 const BLIND_WAIT: Duration = Duration::from_secs(60);
 /// Maximum wait for the first backup. After this time, a possibly unusable backup is better than
 /// none.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// For this long, an empty first backup is repeated if the task has filled the volume meanwhile.
+/// The period during which an empty first backup is repeated if the task has since written to the
+/// volume.
 const FILLING_MAX: Duration = Duration::from_secs(600);
 /// The disk space that an empty volume can take for its directories.
 const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
 /// The warning attached to a backup that was made because the maximum wait had expired.
 pub const UNSETTLED: &str = "the volume's service had not finished starting, so it may not start \
-                             from this backup; another is made as soon as it has";
+     from this backup; another backup is made once the service has started";
 
 /// Whether the volume has had no backup yet. Its schedule then waits for the first one too.
 pub fn is_awaited(state: &State, volume: &Volume) -> bool {
@@ -35,7 +36,8 @@ pub fn is_awaited(state: &State, volume: &Volume) -> bool {
     is_declared(state, volume) && backups.last_success.is_none() && backups.last_failure.is_none()
 }
 
-/// When the first backup is due, or is to be repeated. `settled_at` is from [`settled_at`].
+/// Returns when the first backup is due, or is to be repeated. The `settled_at` argument is the
+/// result of [`settled_at`].
 pub fn due_at(state: &State, volume: &Volume, settled_at: Option<Timestamp>) -> Option<Timestamp> {
     if !is_declared(state, volume) {
         return None;
@@ -63,7 +65,8 @@ pub fn due_at(state: &State, volume: &Volume, settled_at: Option<Timestamp>) -> 
 /// are. Returns `None` if they are still starting, or if a backup command needs a task. `listening`
 /// is the primary node's report.
 pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Option<Timestamp> {
-    // A deployment may still have a migration to run.
+    // Wait for a running deployment to finish, because it may still have a database migration to
+    // run.
     let stack = volume.stack().and_then(|name| state.stack_by_name(name));
     let is_deploying = stack.is_some_and(|stack| {
         stack.current.state.is_running() && stack.undecided_canary().is_none()
@@ -79,7 +82,8 @@ pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Optio
     });
     let of_task = |task: &Task| {
         let has_shown = listening == Listening::Yes || task.spec.has_health_check();
-        // The record of a serving task last changed when it began to serve.
+        // Measure from the last change of the task's record, which for a serving task is when it
+        // began to serve.
         let at = task.serving_since().plus(if has_shown { WAIT_MIN } else { BLIND_WAIT });
         in_rotation(state, task).then_some(at)
     };

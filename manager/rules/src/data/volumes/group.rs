@@ -6,7 +6,7 @@ use shoal_model::Volume;
 use shoal_store::{State, slot_of};
 use std::collections::BTreeMap;
 
-/// The most other volumes in a group.
+/// Maximum number of volumes in a group, not counting the volume itself.
 pub(crate) const OTHERS_MAX: usize = 64;
 
 /// The other volumes of this one's group, sorted by their ids.
@@ -38,7 +38,8 @@ fn neighbours<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     }
     let mut found = Vec::new();
     for (_, task) in claimants.into_iter().filter(|(_, task)| task.spec.writes(&volume.name)) {
-        // A task that waits has no volumes yet, and the task of a global service has no slot.
+        // Look at both the slot's volumes and the task's own, because a pending task has no volumes
+        // yet, and the task of a global service has no slot.
         let given = task.volumes.iter().filter_map(|used| state.volume(used.volume_id));
         let mounted = state.volumes_bound_to(slot_of(task)).chain(given);
         found.extend(mounted.filter(|other| task.spec.writes(&other.name)).map(|other| &**other));

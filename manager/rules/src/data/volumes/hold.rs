@@ -10,9 +10,9 @@ use shoal_model::{Cluster, Node, NodeId, Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// How long after its due time a backup by the original machine has finished, if the original is
-/// still running. Its clone then finds an unknown snapshot, which keeps the clone from deleting
-/// backups from then on.
+/// How long after a backup is due the original machine, if it is still running, is assumed to have
+/// finished that backup. A clone of that machine then finds an unknown snapshot in the repository,
+/// which keeps the clone from deleting backups from then on.
 const ORIGINAL_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns why no backup of the volume may be deleted. If `volume` is `None`, this applies to

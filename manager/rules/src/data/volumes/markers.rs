@@ -42,7 +42,7 @@ pub(crate) fn strays<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item
     node.data.strays.iter().filter(|found| !is_on_record(state, node.id, found))
 }
 
-/// The epoch of the data, if its generation marker is this volume's.
+/// Returns the epoch of the data, if its generation marker belongs to this volume.
 pub fn epoch_of(volume: &Volume, found: &FoundData) -> Option<u64> {
     found.marker.filter(|(id, _)| *id == volume.id).map(|(_, epoch)| epoch)
 }
@@ -62,7 +62,7 @@ pub fn conflicts<'a>(state: &'a State, volume: &Volume) -> Vec<(&'a Node, &'a Fo
     conflicts
 }
 
-/// The nodes whose generation markers the volumes wait for.
+/// Returns the nodes whose generation markers volumes are still waiting for.
 pub(crate) fn awaited(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes_with_data().filter(|node| node.data.owes_report)
 }
@@ -79,7 +79,8 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
     (newest > volume.epoch).then_some(newest + 1)
 }
 
-/// The epoch with which a recovered record is trusted again. `None` if it still can't be trusted.
+/// Returns the epoch at which a volume's record can be trusted again after a cluster recovery, or
+/// `None` if it still can't be trusted.
 ///
 /// The primary node may have a later epoch than the record, for example after a conversion. That is
 /// not a conflict if it is the newest epoch anywhere, because the tasks keep the data that they
@@ -125,8 +126,8 @@ pub fn warning(state: &State, volume: &Volume) -> Option<Warning> {
             });
         return Some(Warning {
             reason: format!(
-                "node `{place}` has data of volume `{name}` with {epoch}, while the cluster's record has epoch {} on \
-                 {holder}",
+                "node `{place}` has data of volume `{name}` with {epoch}, but the cluster expects \
+                 epoch {} on {holder}",
                 volume.epoch
             ),
             fix: format!(
@@ -156,8 +157,8 @@ pub fn warning(state: &State, volume: &Volume) -> Option<Warning> {
                     "the cluster was recovered, and {names} may have newer data of volume `{name}`"
                 ),
                 format!(
-                    "wait for that node, or make sure that it is off and run `shoal node declare-off {first}` or \
-                     `shoal node rm {first}`"
+                    "wait for that node; or make sure that it is powered off, then run `shoal \
+                     node declare-off {first}` or `shoal node rm {first}`"
                 ),
             )
         }
@@ -171,13 +172,13 @@ fn reverted(state: &State, volume: &Volume, standby: NodeId) -> Warning {
     let as_of = volume.whole_copy_on(standby).and_then(|copy| copy.as_of);
     let fix = match state.node(standby).zip(as_of) {
         Some((node, as_of)) => format!(
-            "use that copy from {} with `shoal volume failover {argument} --node {}`, or \
+            "use that standby copy from {} with `shoal volume failover {argument} --node {}`, or \
              {adoption}; the data that you don't choose is retained",
             as_of.format("%F %T UTC"),
             arguments::node(state, node)
         ),
         None => {
-            format!("the cluster can't use that copy now, so restore a backup, or {adoption}")
+            format!("the cluster can't use that standby copy now; restore a backup, or {adoption}")
         }
     };
     let reason = format!(
@@ -190,7 +191,7 @@ fn reverted(state: &State, volume: &Volume, standby: NodeId) -> Warning {
     Warning { reason, fix, is_conflict: true }
 }
 
-/// The tasks that the node must leave as they are.
+/// Returns the instruction that tells a node which tasks it must leave untouched.
 pub fn standstill(state: &State, node_id: NodeId) -> Standstill {
     let Some(node) = state.node(node_id) else { return Standstill::default() };
     let held = state
@@ -259,7 +260,8 @@ mod tests {
     const HOLDER: NodeId = NodeId::from_bits(1);
     const OTHER: NodeId = NodeId::from_bits(2);
 
-    /// The record has epoch 2 on the primary node. Each node has reported these names and epochs.
+    /// Builds a state in which the volume's record has epoch 2 on the primary node. `disks` lists
+    /// the volume names and epochs that each node has reported.
     fn state_with(doubt: Option<Doubt>, disks: [&[(&str, u64)]; 2]) -> State {
         let mut volume = Volume { epoch: 2, ..Volume::new(VOLUME, "db".to_owned(), HOLDER) };
         volume.status.doubt = doubt;

@@ -14,22 +14,22 @@ use shoal_store::State;
 /// The known part of a volume's name, before a task fills in its placeholders.
 #[derive(PartialEq, Eq)]
 struct Name {
-    /// All before the first placeholder.
+    /// The text before the first placeholder.
     start: String,
-    /// The first placeholder and all after it. Empty if there is none.
+    /// The first placeholder and the text after it. Empty if there is no placeholder.
     rest: String,
 }
 
-/// A volume that a stack with a nested name has or mounts.
+/// A volume that another stack owns or mounts, where one stack's name extends the other's.
 struct Rival<'a> {
     stack: &'a str,
     name: Name,
-    /// `None`: the volume exists.
+    /// The service that mounts the volume, or `None` if this entry is for an existing volume.
     service: Option<&'a str>,
 }
 
-/// Refuses a spec with which `stack` would come to share a volume with a stack whose name nests
-/// with its own.
+/// Refuses a spec that would make `stack` share a volume with another stack, where one stack's name
+/// extends the other's.
 ///
 /// # Errors
 /// The volume would be shared, and the stack with the shorter name has no exception for it.
@@ -70,7 +70,8 @@ pub(crate) fn check(state: &State, stack: Option<&str>, spec: &ServiceSpec) -> R
             format!("; to share it, an admin can run `shoal stack allow {shorter} {entry}`")
         });
         return Err(Failure::precondition(format!(
-            "`Mounts`: volume `{volume}` is named after two stacks, and {holder}: give the volume or the stack another name{}",
+            "`Mounts`: the name of volume `{volume}` matches two stacks, and {holder}: rename the \
+             volume or the stack{}",
             sharing.unwrap_or_default()
         )));
     }

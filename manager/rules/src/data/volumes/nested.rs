@@ -15,7 +15,7 @@ pub struct Nested<'a> {
     task: &'a Task,
     anonymous: &'a NestedVolume,
     volume: &'a str,
-    /// The directory of the named volume that it covers.
+    /// The directory in the named volume that the anonymous volume hides.
     place: PathBuf,
 }
 
@@ -31,8 +31,8 @@ pub fn of<'a>(state: &'a State, service: &Service) -> Option<Nested<'a>> {
     })
 }
 
-/// Says where the data stays, if `spec` replaces a task that has an anonymous volume inside a named
-/// one.
+/// Returns a warning that says where the data remains, if `spec` replaces a task that has an
+/// anonymous volume inside a named one.
 pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let service =
         state.service_by_name(&spec.name).filter(|stored| stored.spec.task != spec.task)?;
@@ -54,15 +54,16 @@ pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String
 }
 
 impl Nested<'_> {
-    /// Returns a one-line reason. The path is reported by the node, so it goes after the colon.
+    /// Returns a one-line reason. The path is reported by the node, so it is placed after the
+    /// colon, apart from Shoal's own text.
     pub fn reason(&self) -> Sentence {
         let loss = match self.task.spec.lifecycle {
-            Lifecycle::Swarm => ", and which each new container gets empty",
+            Lifecycle::Swarm => ", and it starts empty in each new container",
             Lifecycle::Compose => "",
         };
         sentence!(
-            "service `{service}` keeps data in an anonymous volume inside volume `{volume}`, \
-             where no backup, copy or move reaches it{loss}: its image declares `{path}`",
+            "service `{service}` keeps data in an anonymous volume inside volume `{volume}`; that \
+             data is not backed up, copied or moved{loss}: its image declares `{path}`",
             service = Sentence::owned(&self.task.service_name, self.task.stack()),
             volume = Sentence::name(self.volume),
             loss,

@@ -17,7 +17,8 @@ const COMPANIONS_MAX: usize = 64;
 /// Maximum number of reasons for rejecting nodes in one message.
 pub(super) const REASONS_MAX: usize = 3;
 
-/// Why a node can't take a volume, a copy of it, or the restore test of its backup.
+/// The reason why a node can't host a volume, a standby copy of it, or a restore test of its
+/// backup.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.to_sentence())]
 pub enum UnfitNode {
@@ -103,7 +104,7 @@ impl ToSentence for UnfitNode {
                 node = Sentence::public(node)
             ),
             Self::Closed { node } => sentence!(
-                "node `{node}` takes no tasks: see `shoal node ls`",
+                "node `{node}` does not accept tasks: see `shoal node ls`",
                 node = Sentence::public(node)
             ),
             Self::NoSpace { task, node, why } => sentence!(
@@ -119,7 +120,7 @@ impl ToSentence for UnfitNode {
                 why = Sentence::unmarked(why)
             ),
             Self::Silent { node } => {
-                sentence!("node `{node}` does not answer", node = Sentence::public(node))
+                sentence!("node `{node}` does not respond", node = Sentence::public(node))
             }
             Self::ShortOfDisk { node, shortage } => sentence!(
                 "node `{node}` is {shortage}",
@@ -135,12 +136,12 @@ impl ToSentence for UnfitNode {
                 service = Sentence::name(service)
             ),
             Self::Platform { node, service } => sentence!(
-                "the image of service `{service}` is for another platform than node `{node}`",
+                "the image of service `{service}` does not support the platform of node `{node}`",
                 service = Sentence::name(service),
                 node = Sentence::public(node)
             ),
             Self::TakesNoTasks { node } => {
-                sentence!("node `{node}` takes no tasks", node = Sentence::public(node))
+                sentence!("node `{node}` does not accept tasks", node = Sentence::public(node))
             }
             Self::Forbidden { task, node, why } => sentence!(
                 "`{task}` may not run on node `{node}`, as {why}",
@@ -167,8 +168,8 @@ pub fn check_layout(volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
         BtrfsSupport::Native => return Ok(()),
         BtrfsSupport::Image if volume.policy.image_size_bytes().is_some() => return Ok(()),
         BtrfsSupport::Image => {
-            "keeps volumes with copies or snapshots in a disk image, as its data root is not \
-             btrfs: specify how much data the volume may hold (`--size`)"
+            "has no btrfs data root, so it stores volumes with standby copies or snapshots in a \
+             disk image: set the volume's maximum size with `--size`"
         }
         BtrfsSupport::NoPrograms => {
             "lacks the programs for snapshots and copies: install btrfs-progs there"
@@ -291,7 +292,7 @@ pub fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     all
 }
 
-/// How many of `companions` are on the node, have a copy there, or are on their way to it.
+/// Returns how many of `companions` are on the node, have a copy there, or are being moved to it.
 pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
     let is_there = |volume: &Volume| {
         volume.node_id == node

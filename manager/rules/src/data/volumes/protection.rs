@@ -58,7 +58,8 @@ pub fn followed(policy: &VolumePolicy, before: &VolumePolicy, now: &VolumePolicy
         } else if now.off.contains(part) && !before.off.contains(part) {
             part.copy(&VolumePolicy::default(), &mut next);
         } else if !part.is_in(now) {
-            // This part was just overwritten together with the part that contains it.
+            // Keep the current value of this setting, which was just overwritten together with the
+            // setting that contains it.
             part.copy(policy, &mut next);
         }
     }
@@ -68,7 +69,8 @@ pub fn followed(policy: &VolumePolicy, before: &VolumePolicy, now: &VolumePolicy
     if ![Snapshots::Unset, before.snapshots].contains(&now.snapshots) {
         next.snapshots = now.snapshots;
     }
-    // Without its size, a volume in an image could get no new copy.
+    // Keep the old size if the new policy has none, because a volume that is stored in an image
+    // can't get a new copy without its size.
     if let Some((new, old)) = next.copies.as_mut().zip(policy.copies.as_ref()) {
         new.size_bytes = new.size_bytes.or(old.size_bytes);
     }
@@ -114,7 +116,8 @@ fn turned_on(present: &VolumePolicy, then: &VolumePolicy) -> VolumePolicy {
     next
 }
 
-/// Says where [`for_rollback`] departs from the earlier spec `old`.
+/// Returns warnings about the ways in which the result of [`for_rollback`] differs from the earlier
+/// spec `old`.
 pub(crate) fn rollback_warnings(state: &State, old: &ServiceSpec) -> Vec<String> {
     let kept = for_rollback(state, old);
     let names = old.task.named_volumes();
@@ -149,12 +152,15 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
             ));
         }
         if let Some((ended, _)) = listed(|part| part.is_in(&volume.policy) && !part.is_in(&next)) {
-            warnings.push(format!("volume `{name}` loses what this deployment turns off: {ended}"));
+            warnings.push(format!(
+                "this deployment turns off these settings of volume `{name}`: {ended}"
+            ));
         }
         if let Some((lacking, _)) = listed(|part| part.is_in(now) && !part.is_in(&next)) {
             warnings.push(format!(
-                "volume `{name}` lacks what this deployment declares, because a command has turned it \
-                 off: {lacking}. `shoal volume backup` or `shoal volume update` turns it on again"
+                "volume `{name}` lacks settings that this deployment declares, because a command \
+                 has turned them off: {lacking}. Turn them on again with `shoal volume backup` or \
+                 `shoal volume update`"
             ));
         }
     }
@@ -186,8 +192,8 @@ pub fn differences(state: &State, spec: &ServiceSpec) -> Vec<String> {
         (!keys.is_empty()).then(|| {
             format!(
                 "the backups of volume `{name}` differ from the file in {}, because a command has \
-                 changed them. A deployment keeps that: see `shoal volume inspect --cluster {name}`, \
-                 and change it with `shoal volume backup {name}`",
+                 changed them. Deployments keep that change: view the settings with `shoal volume \
+                 inspect --cluster {name}`, and change them with `shoal volume backup {name}`",
                 keys.join(", ")
             )
         })
@@ -198,7 +204,8 @@ pub fn differences(state: &State, spec: &ServiceSpec) -> Vec<String> {
 /// Warns about the cost of enabling snapshots or copies on an existing volume for the first time.
 fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) -> Option<String> {
     let capacity = if next.image_size_bytes().is_some() {
-        ". It then takes 2.5 times its `size` on its node and on each node with a copy, unless Shoal's data is on btrfs there"
+        ". The volume then uses 2.5 times its `size` on its node and on each node with a standby \
+         copy, unless Shoal's data is on btrfs there"
     } else {
         ""
     };
@@ -207,8 +214,8 @@ fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) ->
     })
 }
 
-/// Whether the spec is expected to declare the volume's settings. Outside of stacks, commands are
-/// the usual way.
+/// Whether the spec is expected to declare the volume's settings. Outside of stacks, they are
+/// usually set with commands instead.
 fn should_declare(state: &State, spec: &ServiceSpec, key: &str) -> bool {
     let declares = |service: &Service| service.spec.volumes.contains_key(key);
     let stored = state.service_by_name(&spec.name);
@@ -298,7 +305,8 @@ mod tests {
             (all, all, "copies=2 no-failover", "copies=2 size one-writer"),
             (all, all, "no-copies", "one-writer"),
             (all, "", "no-copies", "one-writer"),
-            // Commands have changed these volumes since the last deployment.
+            // In the following cases, commands have changed the volume's policy since the last
+            // deployment.
             (all, "no-copies", "no-copies", all),
             ("", "copies=1", "copies=1 one-writer", "one-writer"),
         ] {

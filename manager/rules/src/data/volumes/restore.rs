@@ -1,4 +1,4 @@
-//! Which volumes a restore takes together, and from which backups. Pure.
+//! Decides which volumes are restored together, and from which backups. Does no I/O.
 
 use super::choice::{Candidates, Criteria, Objection, short, time};
 use super::group::{self, OTHERS_MAX};
@@ -30,7 +30,7 @@ pub struct Member<'a> {
 /// Volumes that are restored onto one node, and switch to the restored data together.
 #[derive(Debug)]
 pub struct Plan<'a> {
-    /// The first is the one that was asked for.
+    /// The volumes to restore. The first is the one that the user requested.
     pub parts: Vec<Part<'a>>,
     /// The other volumes in the requested volume's group, if they are not restored with it.
     pub(crate) left_out: Vec<Member<'a>>,
@@ -45,7 +45,7 @@ pub struct Part<'a> {
     pub backup: &'a ListedBackup,
 }
 
-/// Why there is no [`Plan`].
+/// The reason why no [`Plan`] could be made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
     Needs(Vec<ListKey>),
@@ -101,7 +101,7 @@ impl<'a> Member<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// The volumes that [`Goal::All`] is about: those that have backups in the repository.
+    /// Returns the volumes that [`Goal::All`] restores: those that have backups in the repository.
     pub fn all(&self) -> Result<Vec<Member<'a>>, Obstacle> {
         let repository = &self.request.repository;
         let key = ListKey { repository: repository.clone(), volume: None };
@@ -157,8 +157,8 @@ impl<'a> Planner<'a> {
         let Some(best) = ranked.first() else { return Err(no_backup()) };
         if !self.request.force && !target.is_unused(self.state) {
             return Err(Obstacle::Refused(format!(
-                "a service uses it, and would get the data of `{}` in its place: choose another name for `--as`, or \
-                 add `--force`",
+                "a service uses it, and its data would be replaced by that of `{}`: choose \
+                 another name for `--as`, or add `--force`",
                 source.name
             )));
         }
@@ -365,7 +365,7 @@ impl<'a> Planner<'a> {
             }
         }
         let why =
-            format!("{why} (a volume that holds no part of the database can be set `--apart`)");
+            format!("{why} (set `--apart` on a volume that contains no part of the database)");
         let mut plan = self.forced(member, entry, left_out, &why)?;
         plan.parts.extend(parts);
         Ok(plan)
@@ -487,9 +487,9 @@ pub(crate) enum SplitsGroup {
     #[error("{}", needs_force(.names, "this request restores only this volume"))]
     Restore { names: String },
     #[error(
-        "a task writes it together with {names}, and this empties only this volume. That may \
-         corrupt a database: add `--force` to continue, and reset each of them to start from \
-         scratch"
+        "a task also writes to {names}, but this request empties only this volume. That may \
+         corrupt a database: add `--force` to continue, and reset each of these volumes to start \
+         from scratch"
     )]
     Reset { names: String },
 }
@@ -515,8 +515,8 @@ pub(crate) fn check_alone(
 
 fn needs_force(names: &str, why: &str) -> String {
     format!(
-        "a task writes it together with {names}, and {why}. That may corrupt a database: add \
-         `--force` to restore it anyway, or `--as NAME` to look at the backup"
+        "a task also writes to {names}, but {why}. That may corrupt a database: add `--force` to \
+         restore it anyway, or `--as NAME` to look at the backup"
     )
 }
 
@@ -528,7 +528,8 @@ fn own_repository(member: Member<'_>) -> Option<&Repository> {
     member.volume?.policy.backup.as_ref().map(|policy| &policy.repository)
 }
 
-/// The names of the volumes that services are to write together with the one of this name.
+/// Returns the names of the volumes that services are configured to write together with the volume
+/// called `name`.
 fn written_beside<'a>(state: &'a State, name: &str) -> BTreeSet<&'a str> {
     let mut names = BTreeSet::new();
     for spec in

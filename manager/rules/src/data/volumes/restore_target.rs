@@ -1,4 +1,5 @@
-//! The node that a restore goes to, and what it leaves behind on another. Pure.
+//! Chooses the target node of a restore, and finds the data that the restore leaves behind on other
+//! nodes. Does no I/O.
 
 use super::placement::{UnfitNode, check_storage, check_tasks, companions, mates, rank, summary};
 use super::restore::{Part, Plan};
@@ -12,12 +13,13 @@ use std::collections::BTreeSet;
 
 /// No node can take the volumes of a plan.
 #[derive(Debug, thiserror::Error)]
-#[error("no node can take it: {reasons}")]
+#[error("no node is eligible: {reasons}")]
 pub struct NoNode {
     reasons: String,
 }
 
-/// The node for all volumes of the plan. They stay on a primary node that has their data.
+/// Chooses the node for all volumes of the plan. They stay on their primary node if it has their
+/// data.
 ///
 /// Whether tasks can run there is only a preference, because in a disaster labels may be missing
 /// and nodes paused.
@@ -70,9 +72,9 @@ fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNo
 /// A restore would separate a volume from data that its services need on the same node.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "its services also need {what}, which stays on node `{node}`, so they could not start: \
-     restore it with `--node {node}`, and move all their data afterwards (`shoal volume move` \
-     takes all volumes along); `--force` continues anyway"
+    "its services could not start, because they also need {what}, which stays on node `{node}`. \
+     Restore it with `--node {node}`, then move all their data (`shoal volume move` moves all \
+     their volumes); or use `--force` to continue anyway"
 )]
 pub struct LeavesData {
     what: String,
@@ -117,8 +119,8 @@ fn paths_beside<'a>(state: &'a State, volume: &Volume) -> BTreeSet<(&'a str, Nod
     pinned.filter_map(|limit| Some((limit.bind.source, *limit.homes.first()?))).collect()
 }
 
-/// What the user has to do about each volume or path that tasks need together with this volume, and
-/// that is not going to its node.
+/// Returns instructions for the user about each volume or host path that tasks need together with
+/// this volume, but that is not moving to the same node.
 pub fn stranded(state: &State, volume: &Volume) -> Vec<String> {
     let target = destination(volume);
     let node = state.node_name(target);

@@ -1,4 +1,5 @@
-//! What a restore test of a volume's backup consists of, and which node runs it. Pure.
+//! Decides what a restore test of a volume's backup consists of, and which node runs it. Does no
+//! I/O.
 
 use super::commands::{self, HeldCommand, Hook};
 use super::group;
@@ -40,12 +41,13 @@ pub enum RestoreTestError {
     )]
     NoCommand { name: String },
     #[error(
-        "no task mounts it, so there is no image for the command: deploy a service, scale one up, or set `--verify ''`"
+        "no task mounts it, so there is no image to run the restore test command in: deploy a \
+         service, scale one up, or set `--verify ''`"
     )]
     NoTask,
     #[error(
-        "its task also writes volume `{name}`, which is not backed up: back that up too, or run \
-         `shoal volume update --apart {name}`"
+        "its task also writes volume `{name}`, which is not backed up: back up that volume too, \
+         or run `shoal volume update --apart {name}`"
     )]
     MateNotBackedUp { name: String },
     #[error("volume `{name}` has no backup yet")]
@@ -95,7 +97,8 @@ impl<'a> Setup<'a> {
             let concerning = || state.volumes_concerning(node.id);
             let busy =
                 concerning().filter(|other| other.status.restore_tests.node_id() == Some(node.id));
-            // A node with a copy already has the data, and a manager already has the credentials.
+            // Prefer nodes to which the test reveals less: a node with a copy already has the data,
+            // and a manager already has the credentials.
             let is_trusted = has_copy || node.manager.is_some();
             let is_full = !capacity::fits(state, self.service.id, node.id);
             (
@@ -164,8 +167,8 @@ pub fn tasks_on(state: &State, node_id: NodeId) -> impl Iterator<Item = &Task> {
     verified.filter_map(|volume| Some(model_task(state, volume)?.1))
 }
 
-/// The task that is most likely the database: it writes the volume and the most others, and is no
-/// job.
+/// Returns the task that is most likely the database: among the non-job tasks that write this
+/// volume, the one that writes the most other volumes.
 fn model_task<'a>(state: &'a State, volume: &Volume) -> Option<(&'a Service, &'a Task)> {
     state.volume_claimants(volume).into_iter().min_by_key(|(service, task)| {
         let written = task.spec.named_volumes().filter(|name| task.spec.writes(name)).count();
@@ -205,8 +208,8 @@ fn part(state: &State, volume: &Volume) -> Result<RestoreTestPart, RestoreTestEr
     })
 }
 
-/// The disk space for the temporary copies of the largest group that the node backs up without
-/// snapshots.
+/// Returns the disk space that the node needs for temporary copies of the largest group that it
+/// backs up without snapshots.
 fn backup_space_bytes(state: &State, node_id: NodeId) -> u64 {
     let copied_bytes = |volume: &Volume| {
         let is_frozen =

@@ -29,7 +29,7 @@ pub fn passed_over(state: &State, volume: &Volume, operation: &Operation) -> Opt
         fate: Fate::Keep,
         retained_as: None,
         replaced_at: Some(operation.started_at),
-        // A node that does not have this snapshot keeps its newest.
+        // If the node does not have this snapshot, it keeps its newest snapshot instead.
         copy_snapshot: Some(common.unwrap_or_default()),
     })
 }

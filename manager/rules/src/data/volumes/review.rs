@@ -1,17 +1,18 @@
-//! The warnings about volumes that every client gets with a new spec, in a plan and in a real
-//! change. Pure.
+//! The warnings about volumes that every client gets for a new spec, both in a plan and in a real
+//! change. Does no I/O.
 
 use super::{mount_changes, nested, protection, writers};
 use shoal_model::{RecordedStack, ServiceSpec, is_named_after};
 use shoal_store::State;
 
-/// What the user should know before a service gets `spec`. `is_rollback`: that is an earlier spec
-/// of the service.
+/// Returns the warnings to show before a service is updated to `spec`. `is_rollback` is true if
+/// `spec` is an earlier spec of the service.
 pub fn warnings(state: &State, spec: &ServiceSpec, is_rollback: bool) -> Vec<String> {
     warnings_in_file(state, spec, is_rollback, &[])
 }
 
-/// As [`warnings`], for a service of a file. `in_file` are the names of all its services.
+/// Like [`warnings`], for a service in a stack file. `in_file` contains the names of all services
+/// in that file.
 pub(crate) fn warnings_in_file(
     state: &State,
     spec: &ServiceSpec,
@@ -29,7 +30,8 @@ pub(crate) fn warnings_in_file(
             protection::warnings(state, spec)
         });
     }
-    // Several nodes may have a volume of one name, and a spec may mount one volume twice.
+    // Remove duplicate warnings: several nodes may have a volume with the same name, and a spec may
+    // mount one volume twice.
     let mut seen = std::collections::BTreeSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));
     warnings

@@ -1,4 +1,4 @@
-//! When the next backup is due, of a volume or of the cluster's state. Pure.
+//! Computes when the next backup of a volume or of the cluster's state is due. Does no I/O.
 
 use crate::CLOCK_SETBACK_MAX;
 use shoal_model::primitives::schedule::Schedule;
@@ -18,7 +18,7 @@ pub fn follow_clock(backups: &mut Backups, now: Timestamp) {
     }
 }
 
-/// The next time of the schedule, or an earlier one at which a failed backup is tried again.
+/// Returns the next scheduled backup time, or the retry time of a failed backup if that is earlier.
 pub fn due_at(backups: &Backups, schedule: Option<&Schedule>) -> Option<Timestamp> {
     let next = schedule?.next_after(backups.handled_until)?;
     let retry = backups.fault().map(|failure| {

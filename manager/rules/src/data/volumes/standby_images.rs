@@ -8,7 +8,7 @@ use shoal_model::{NodeId, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The most images that are fetched for one volume.
+/// Maximum number of images that are pulled for one volume.
 const IMAGES_MAX: usize = 64;
 
 /// Returns the images that the volume's tasks run or mount. Jobs are excluded, since they never

@@ -15,7 +15,8 @@ pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
         task.spec.mount_of(&volume.name).is_some()
             && volume.has_local_data()
             && state.node(volume.node_id).is_some_and(|node| node.is_down())
-            // Somebody is already bringing the data back, or has to choose which data counts.
+            // Skip volumes whose data is already being recovered, or for which the user has to
+            // choose which data to use.
             && volume.status.operation.is_none()
             && !volume.status.awaits_data
             && volume.status.doubt.is_none()
@@ -31,7 +32,8 @@ pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
         }
         None => "you lose the data, because it has no backup and no standby copy".to_owned(),
     };
-    // The time only decides which members have passed their monitor windows.
+    // An approximate time is enough here, because it only decides which members have passed their
+    // monitor windows.
     let loss = match replica_group::member_loss(state, volume, task.meta.updated_at) {
         Some(member) if member.is_declared => Sentence::unmarked(member.text),
         Some(member) => Sentence::unmarked(format!("{loss}. But {}", member.text)),

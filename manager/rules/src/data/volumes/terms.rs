@@ -1,4 +1,4 @@
-//! Remembers the settings under which the earlier backups of a volume were made. Pure.
+//! Records the settings under which the earlier backups of a volume were made. Does no I/O.
 //!
 //! The primary node keeps each backup for as long as those settings require. A deployment never
 //! shortens that, not even an admin's, because its file, or the version that it rolls back to, may
@@ -11,7 +11,7 @@ use shoal_model::{Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// The most earlier settings that a volume remembers.
+/// Maximum number of earlier backup settings that are recorded per volume.
 const EARLIER_TERMS_MAX: usize = 32;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -21,7 +21,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const SAMPLES: u32 = 72;
 const SAMPLE_STEP: Duration = Duration::from_secs(25 * 3600);
 
-/// Records the volume's current backup terms, if the `new` policy ends them.
+/// Records the volume's current retention terms as earlier terms, if the `new` policy replaces
+/// them.
 pub(super) fn remember(volume: &mut Volume, new: &VolumePolicy, now: Timestamp) {
     let Some(old) = volume.policy.backup.as_ref().map(RetentionTerms::of) else { return };
     if new.backup.as_ref().is_some_and(|new| RetentionTerms::of(new) == old) {
@@ -91,7 +92,7 @@ pub fn reductions(volume: &Volume, now: Timestamp) -> Vec<&'static str> {
     former_policy(volume, None).map(|former| weaker(&former, policy, now)).unwrap_or_default()
 }
 
-/// `former`, with each setting that an admin has changed from `old` to `new`.
+/// Returns `former`, updated with each setting that an admin has changed from `old` to `new`.
 fn agreed(former: BackupPolicy, old: &BackupPolicy, new: &BackupPolicy) -> BackupPolicy {
     macro_rules! merged {
         ($($field:ident)*) => {
@@ -119,7 +120,8 @@ fn weaker(old: &BackupPolicy, new: &BackupPolicy, now: Timestamp) -> Vec<&'stati
         > period(old.check_every, CHECK_EVERY_DEFAULT)
         || (old.size_bytes_min.is_none() && new.size_bytes_min.is_some())
         || new.size_bytes_min.unwrap_or(0) < old.size_bytes_min.unwrap_or(0);
-    // Any command can put other files into the backup, and take them away afterwards.
+    // Treat any change of the pre-backup command as weaker, because a command can put other files
+    // into the backup and remove them afterwards.
     let is_inconsistent =
         (new.pause_max.is_zero() && !old.pause_max.is_zero()) || new.before != old.before;
     let ways = [
@@ -167,7 +169,8 @@ pub fn note_first_terms(
         return;
     };
     let others = || state.volumes().filter(|it| it.stack() == Some(stack));
-    // A global service makes the same volume again on each new node.
+    // Skip a volume that only repeats an existing one, as when a global service creates the same
+    // volume on each new node.
     if others().any(|it| it.name == volume.name && it.declared == *declared) {
         return;
     }
@@ -183,7 +186,8 @@ pub fn note_first_terms(
     if let Some((longest, policy)) = rarest
         && declared.backup.as_ref().is_none_or(|own| pause(own.schedule.as_ref(), now) > longest)
     {
-        // Only the schedule is compared, so the volume's own retention is no reduction.
+        // Only the schedule is compared, so record the volume's own retention. It then does not
+        // count as a reduction.
         let keep = declared.backup.as_ref().map_or(policy.keep, |own| own.keep);
         let terms = RetentionTerms { ended_at: Some(now), keep, ..RetentionTerms::of(policy) };
         volume.status.reduced_from = Some(Box::new(terms));
@@ -228,7 +232,8 @@ mod tests {
         }
     }
 
-    /// Each change is a `--keep-last`, or turns the backups off. Returns the counts on record.
+    /// Applies the changes, and returns the `--keep-last` counts of the recorded earlier terms.
+    /// Each change sets `--keep-last`, or turns backups off if it is `None`.
     fn remembered(changes: impl IntoIterator<Item = Option<u32>>) -> Vec<u32> {
         let mut volume = Volume::new(VolumeId::MIN, "data".to_owned(), NodeId::MIN);
         for last in changes {
@@ -294,7 +299,7 @@ mod tests {
             let mut changed = good.clone();
             change(&mut changed);
             assert_eq!(set(&changed, true), expected);
-            // An admin who changes another setting has not agreed.
+            // The reduction is still reported after an admin changes an unrelated setting.
             changed.after = Some("true".to_owned());
             assert_eq!(set(&changed, false), expected);
             assert!(!set(&good, true).iter().any(|way| expected.contains(way)));

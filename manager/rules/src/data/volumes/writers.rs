@@ -10,13 +10,13 @@ use shoal_model::{Service, ServiceMode, ServiceSpec, Volume};
 use shoal_store::{State, holds_node};
 use std::collections::BTreeSet;
 
-/// The most services that a message names.
+/// Maximum number of services that a message lists.
 const NAMES_MAX: usize = 3;
 
 /// Placeholders that give each service a volume of its own.
 const PER_SERVICE: [&str; 4] = [".Service.ID", ".Service.Name", ".Task.ID", ".Task.Name"];
 
-/// A volume that may have only one writer would get another.
+/// The error for a change that would add a second writer to a single-writer volume.
 #[derive(Debug, thiserror::Error)]
 pub enum SecondWriter {
     #[error(
@@ -88,8 +88,8 @@ fn has_one_writer(state: &State, spec: &ServiceSpec, writers: &[&ServiceSpec], n
         || volumes.iter().any(|volume| volume.policy.one_writer && stays(volume))
 }
 
-/// Names each writer that `spec` adds to a volume. `in_file` are the services of the same file,
-/// whose author has meant them to share it.
+/// Warns about each writer that `spec` adds to a volume. `in_file` lists the services in the same
+/// stack file, which are assumed to share the volume on purpose.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> Vec<String> {
     let before = present_spec(state, spec);
     let service = &spec.name;
@@ -103,18 +103,18 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> V
             .collect();
         if starts_writing(before, spec, name) && !others.is_empty() {
             warnings.push(format!(
-                "`{service}` is a second writer of volume `{name}`, beside {}. That is fine for \
-                 shared files, but two database servers on the same files corrupt the database: \
-                 mount it read-only, or remove the other service first. `shoal volume update \
-                 --one-writer` makes the cluster refuse this",
+                "`{service}` is a second writer of volume `{name}`, in addition to {}. That is \
+                 fine for shared files, but two database servers on the same files corrupt the \
+                 database: mount it read-only, or remove the other service first. To make the \
+                 cluster refuse a second writer, use `shoal volume update --one-writer`",
                 listed(others.into_iter())
             ));
         }
         if starts_sharing(before, spec, name) {
             warnings.push(format!(
                 "several tasks of `{service}` may write the same volume `{name}`. That is fine \
-                 for shared files, but corrupts a database: `{{{{.Task.Slot}}}}` in the name \
-                 gives each its own volume"
+                 for shared files, but corrupts a database: put `{{{{.Task.Slot}}}}` in the name \
+                 to give each task its own volume"
             ));
         }
     }
@@ -152,8 +152,8 @@ fn is_of_one_file(state: &State, one: &Service, other: &Service) -> bool {
     })
 }
 
-/// The volume that `spec` begins to write, and that the service `old` writes too. This happens when
-/// `old` was renamed.
+/// Returns a volume that `spec` starts writing to and that the service `old` also writes to. This
+/// happens when `old` was renamed.
 pub(crate) fn taken_volume<'a>(
     state: &State,
     old: &Service,
@@ -168,7 +168,7 @@ pub(crate) fn taken_volume<'a>(
     spec.task.written_volumes().find(|name| is_new(name) && is_olds(name))
 }
 
-/// The host paths that `spec` begins to write, and that the service `old` writes too.
+/// Returns the host paths that `spec` starts writing to and that the service `old` also writes to.
 /// [`taken_volume`] does the same for volumes.
 pub(crate) fn taken_paths<'a>(state: &State, old: &Service, spec: &'a ServiceSpec) -> Vec<&'a str> {
     let before = present_spec(state, spec);
@@ -223,8 +223,8 @@ pub(crate) fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
     spec.task.writes(name) && tasks_may_meet(spec, name, is_shared)
 }
 
-/// Whether two tasks of the service may have the same volume or path at once. `is_shared`: every
-/// node reaches the same files by it.
+/// Whether two tasks of the service may use the same volume or path at once. `is_shared` means that
+/// it refers to the same files on every node.
 pub(crate) fn tasks_may_meet(spec: &ServiceSpec, source: &str, is_shared: bool) -> bool {
     if source.contains(".Task.") {
         return false;

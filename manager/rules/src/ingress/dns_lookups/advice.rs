@@ -1,4 +1,4 @@
-//! Which DNS records the user should change.
+//! Advises the user which DNS records to change.
 
 use super::answers::Lookups;
 use super::owners::{Fate, Owner, addresses_of, confirmed, owners};
@@ -9,24 +9,25 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The changes for names that have the same addresses.
+/// The suggested record changes for a set of host names that resolve to the same addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advice {
     pub names: Vec<String>,
     /// The records to delete.
     pub stale: BTreeMap<IpAddr, Owner>,
-    /// The names have no other records than those in `stale`.
+    /// Whether all records of these names are in `stale`.
     pub is_total: bool,
     /// The records to add, each with its node's name. Behind a NAT the address is unknown.
     missing: Vec<(String, Option<IpAddr>)>,
 }
 
-/// What to change now, the most urgent first.
+/// Returns the record changes that the user should make now, most urgent first.
 pub fn advise(state: &State, lookups: &Lookups) -> Vec<Advice> {
     compare(state, lookups, None)
 }
 
-/// What to change for the names that lead to this node, if it dies or is removed.
+/// Returns the record changes that the names pointing to this node would need if it failed or were
+/// removed.
 pub fn advise_without(state: &State, lookups: &Lookups, id: NodeId) -> Vec<Advice> {
     let mut all = compare(state, lookups, Some(id));
     all.retain(|advice| advice.stale.values().any(|owner| owner.node_id == id));
@@ -44,13 +45,13 @@ impl Advice {
         self.is_total && self.stale.values().all(|owner| owner.fate != Fate::Superseded)
     }
 
-    /// One sentence with all names, where they lead, and the changes.
+    /// Returns one sentence that lists all names, where they point, and the suggested changes.
     pub fn text(&self) -> String {
         let names = Vec::from_iter(self.names.iter().map(|name| format!("`{name}`")));
         self.text_about(&names.join(", "))
     }
 
-    /// The sentence of `text`, with these words in place of the names.
+    /// Like `text`, but with `names` in place of the list of host names.
     pub fn text_about(&self, names: &str) -> String {
         let added = Vec::from_iter(self.missing.iter().map(|(node, address)| match address {
             Some(address) => format!("`{}` ({node})", record(*address)),
@@ -95,8 +96,8 @@ fn compare(state: &State, lookups: &Lookups, leaving: Option<NodeId>) -> Vec<Adv
             Fate::Up | Fate::Down if Some(owner.node_id) == leaving => owner.fate,
             Fate::Up => return None,
             Fate::Removed if is_open => Fate::Superseded,
-            // A proxy keeps running without its daemon, and a provider may route the address to
-            // another machine.
+            // The record is not stale if its port is open: a proxy keeps running without its
+            // daemon, and a provider may route the address to another machine.
             _ if is_open => return None,
             fate => fate,
         };
@@ -105,7 +106,8 @@ fn compare(state: &State, lookups: &Lookups, leaving: Option<NodeId>) -> Vec<Adv
     let mut all = Vec::new();
     for (addresses, names) in lookups.groups() {
         let stale = BTreeMap::from_iter(addresses.iter().filter_map(&stale_record));
-        // Any other address may front all nodes, as a load balancer's does.
+        // Suggest new records only if every address belongs to a node. Any other address may be in
+        // front of all nodes, such as a load balancer's.
         let is_direct = addresses.iter().all(|address| owners.contains_key(address));
         let lacking = serving.iter().filter(|_| is_direct);
         let missing = Vec::from_iter(lacking.flat_map(|node| missing(state, node, addresses)));
@@ -117,7 +119,8 @@ fn compare(state: &State, lookups: &Lookups, leaving: Option<NodeId>) -> Vec<Adv
     all
 }
 
-/// A node that has just joined is in service only once the leader has checked its proxy.
+/// Whether the node is not in service yet. A node that has just joined is in service only once the
+/// leader has checked its proxy.
 fn is_starting(state: &State, node: &Node) -> bool {
     let member =
         state.ingress_nodes().and_then(|ingress_nodes| ingress_nodes.members.get(&node.id));

@@ -17,7 +17,7 @@ pub struct Lookups {
     answers: BTreeMap<String, NameAnswer>,
     /// For each [suspect](super::suspects) that has been tried, whether port 80 or 443 is open.
     pub is_open: BTreeMap<IpAddr, bool>,
-    /// The last lookups took longer than a command should wait.
+    /// Whether the last lookups took longer than a command should wait.
     pub is_slow: bool,
 }
 
@@ -41,7 +41,7 @@ impl Lookups {
         }
     }
 
-    /// Forgets all other names.
+    /// Discards the results for all names that are not in `names`.
     pub fn retain(&mut self, names: &BTreeSet<String>) {
         self.answers.retain(|name, _| names.contains(name));
     }

@@ -1,4 +1,4 @@
-//! Which node has an address, or had it last.
+//! Tracks which node owns an address, or owned it last.
 
 use super::answers::Lookups;
 use crate::ingress::{self, runs_proxy};
@@ -23,7 +23,7 @@ pub struct Owner {
     pub fate: Fate,
 }
 
-/// What has become of the [`Owner`] of an address.
+/// The current status of the [`Owner`] of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     Up,
@@ -97,7 +97,8 @@ pub(super) fn owners(
             let fate = state.node(known.node_id).map_or(Fate::Removed, |_| Fate::Moved);
             return Some(Owner { node_id: known.node_id, name: known.node_name.clone(), fate });
         };
-        // A node that has never had a proxy may run the user's own load balancer.
+        // Use `NoProxy` only for a node that once had a proxy. A node that never had one may run
+        // the user's own load balancer.
         let fate = if node.is_down() {
             Fate::Down
         } else if !runs_proxy(state, node) && known.is_some_and(|known| known.had_proxy) {
@@ -151,7 +152,8 @@ fn holders<'a>(
     holders
 }
 
-/// A floating IP moves off a dead node automatically, and has a condition of its own.
+/// Whether the address is a floating IP. A floating IP moves off a dead node automatically, and has
+/// its own condition.
 fn is_floating(state: &State, address: IpAddr) -> bool {
     state.ingress_nodes().is_some_and(|ingress_nodes| ingress_nodes.floating.contains_key(&address))
 }

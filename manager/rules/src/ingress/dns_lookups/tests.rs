@@ -1,4 +1,4 @@
-//! The advice for one name, as nodes come and go.
+//! Tests the advice for one host name as nodes join and leave.
 
 use super::{Advice, Lookups, advise, advise_without, names, remember};
 use crate::ingress;
@@ -126,7 +126,8 @@ impl World {
         world
     }
 
-    /// Also lets the leader remember the addresses, which must take one write at most.
+    /// Applies the action, and then lets the leader record the addresses, which must take at most
+    /// one write.
     fn apply(&mut self, action: StoreAction) {
         let mut next = Some(action);
         for _ in 0..2 {

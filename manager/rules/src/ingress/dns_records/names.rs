@@ -9,7 +9,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The names of the routes.
+/// The host names of all routes.
 #[derive(Debug, Default)]
 pub struct Hosts {
     /// The names that should have records.
@@ -43,7 +43,7 @@ fn shadowed(names: &BTreeSet<String>) -> Vec<String> {
     names.iter().flat_map(|name| ancestors(name)).filter(is_covered).map(str::to_owned).collect()
 }
 
-/// The names above this one, the nearest first.
+/// Returns the parent domains of this name, nearest first.
 pub(super) fn ancestors(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('.').map(move |(at, _)| &name[at + 1..])
 }
@@ -85,7 +85,7 @@ pub fn align(
     actions
 }
 
-/// The writes after which the cluster owns no record.
+/// Returns the writes that make the cluster give up ownership of all DNS records.
 ///
 /// A restored cluster may be a copy whose original is still serving. It must neither take the
 /// original's clients nor delete its records until the user adopts those records.
@@ -165,7 +165,7 @@ mod tests {
         }
     }
 
-    /// The stored names after an alignment, with a `-` before those that are unused.
+    /// Runs `align`, and returns the stored names, with a `-` before each unused name.
     fn aligned(state: &mut State, settings: &RecordSettings, open: &str, closed: &str) -> String {
         let hosts = Hosts { open: set(open), closed: set(closed) };
         let ids = IdsAfter(AtomicU64::new(state.version().0 * 100));

@@ -41,11 +41,11 @@ pub fn view(state: &State, ttl_min: Duration) -> RecordsView {
     RecordsView { settings, addresses: target.addresses, warnings, names }
 }
 
-/// How a name stands.
+/// Returns the status of a name's DNS records.
 pub fn state_of(state: &State, name: &DnsName, target: &Target) -> NameState {
     let has_no_alias =
         |end: &DnsName| !matches!(end.obstacle, Some(Obstacle::Alias(_) | Obstacle::NoZone));
-    // The leader may not have checked the proxies of the first route yet.
+    // Just after the first route is created, the leader may not have checked the proxies yet.
     let is_early = !own_addresses(state).is_empty()
         && state.ingress_nodes().is_some_and(|ingress_nodes| ingress_nodes.members.is_empty());
     match &name.obstacle {
@@ -112,12 +112,15 @@ fn warnings(
         ingress_nodes.members.keys().filter(|id| !ingress_nodes.addresses.contains_key(*id));
     warnings.extend(unconfirmed.filter(|_| !ingress_nodes.addresses.is_empty()).map(|id| {
         let name = state.node_name(*id);
-        format!("node `{name}` is in no record until `shoal ingress address` confirms its address")
+        format!(
+            "node `{name}` is not in any DNS record until you confirm its address with `shoal \
+             ingress address`"
+        )
     }));
     if ttl >= ingress_nodes.settings.leave_timeout {
         warnings.push(format!(
-            "records have a TTL of {} s, but a node that leaves waits at most {} s for them: raise that \
-             with `shoal ingress update --leave-timeout`",
+            "DNS records have a TTL of {} s, but a node that leaves waits at most {} s for them \
+             to expire: raise the timeout with `shoal ingress update --leave-timeout`",
             ttl.as_secs(),
             ingress_nodes.settings.leave_timeout.as_secs()
         ));

@@ -24,8 +24,7 @@ pub(crate) fn change(
 ) -> Result<(), Failure> {
     let dns = state.issuers().and_then(|issuers| issuers.settings.dns.as_ref());
     if change.is_enabled == Some(true) && !dns.is_some_and(|dns| dns.provider.keeps_records()) {
-        let lack =
-            if dns.is_some() { "that can change them, which a hook can't" } else { "of DNS" };
+        let lack = if dns.is_some() { "that can change them (a hook can't)" } else { "of DNS" };
         return Err(Failure::precondition(format!(
             "the records need a provider {lack}: run `shoal cert config` with `--dns-cloudflare`, \
              `--dns-hetzner` or `--dns-server` first"
@@ -46,7 +45,8 @@ pub(crate) fn change(
     }
     if settings.ignored.len() > IGNORED_MAX {
         return Err(Failure::invalid(format!(
-            "at most {IGNORED_MAX} names can be ignored: cover several with one such as `*.example.com`"
+            "at most {IGNORED_MAX} names can be ignored: cover several with a wildcard such as \
+             `*.example.com`"
         )));
     }
     Ok(())

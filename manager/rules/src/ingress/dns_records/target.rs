@@ -1,4 +1,4 @@
-//! The addresses that the names should have.
+//! Computes the addresses that the managed host names should resolve to.
 
 use shoal_model::NodeId;
 use shoal_model::ingress::dns_name::{RecordSettings, Target};
@@ -21,8 +21,9 @@ pub fn target(state: &State) -> Target {
     target_of(ingress_nodes, is_named)
 }
 
-/// A floating IP moves faster than records expire, so it replaces the nodes' addresses of the same
-/// family. `is_named` says whether an address is already in the records.
+/// Returns the desired records. A floating IP moves faster than records expire, so it replaces the
+/// nodes' addresses of the same family. `is_named` says whether an address is already in the
+/// records.
 fn target_of(ingress_nodes: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
     let mut target = target_of_nodes(ingress_nodes);
     let floating = ingress_nodes.floating.iter().filter(|(address, floating)| {
@@ -40,8 +41,8 @@ fn target_of(ingress_nodes: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Tar
     target
 }
 
-/// An address that is moving to another node stays in the records. One that is stuck is replaced by
-/// the nodes' own addresses.
+/// Whether the floating IP should be in the records. It stays there while it is moving to another
+/// node, but if it is stuck, the nodes' own addresses replace it.
 fn is_reliable(ingress_nodes: &Entrance, floating: &FloatingAddress) -> bool {
     let holder = floating.holder.and_then(|id| ingress_nodes.members.get(&id));
     let has_failed = holder.is_some_and(|member| member.standing == IngressNodeState::Failed);
@@ -58,10 +59,10 @@ fn is_behind_nat(ingress_nodes: &Entrance, address: IpAddr) -> bool {
     is_private(&address) && !ingress_nodes.addresses.values().flatten().all(is_private)
 }
 
-/// For each address family, selects the healthiest nodes that have such an address. The families
-/// differ when no such node is left. `A` records then stay, because many clients have only IPv4,
-/// and would cache a missing record long after its node is back. A dead `AAAA` record is removed,
-/// because it would delay clients that could have used IPv4.
+/// For each address family, selects the healthiest nodes that have such an address. If no such node
+/// is left, the two families are treated differently. `A` records stay, because many clients have
+/// only IPv4, and would cache a missing record long after its node is back. A dead `AAAA` record is
+/// removed, because it would delay clients that could have used IPv4.
 fn target_of_nodes(ingress_nodes: &Entrance) -> Target {
     let ipv4_of = |id: NodeId| ingress_nodes.addresses_of(id).find(IpAddr::is_ipv4);
     let ipv6_of = |id: NodeId| ingress_nodes.addresses_of(id).find(IpAddr::is_ipv6);
@@ -125,7 +126,7 @@ mod tests {
         assert_eq!(shown(&ingress_of(nodes), false), expected, "{nodes:?}");
     }
 
-    /// Each node is given as its status and its addresses.
+    /// Builds an ingress from the status and the addresses of each node.
     fn ingress_of(nodes: &[(IngressNodeState, &str)]) -> Entrance {
         let mut ingress_nodes = Entrance::default();
         for (number, (standing, addresses)) in (1..).zip(nodes) {
@@ -146,7 +147,7 @@ mod tests {
         ingress_nodes
     }
 
-    /// `kept` stands for [`Target::keeps_ipv4`].
+    /// Formats the target as text, in which `kept` stands for [`Target::keeps_ipv4`].
     fn shown(ingress_nodes: &Entrance, is_named: bool) -> String {
         let target = target_of(ingress_nodes, |_| is_named);
         let mut words = Vec::from_iter(target.keeps_ipv4.then(|| "kept".to_owned()));

@@ -1,4 +1,5 @@
-//! Generated traffic, from fixed seeds: what must be caught, and above all what must not.
+//! Tests release analysis with traffic generated from fixed seeds. Broken releases must be
+//! detected, and above all, good ones must not be failed.
 
 mod refusals;
 
@@ -15,7 +16,8 @@ const SEEDS: u64 = 10;
 const FRONT_PAGE: usize = 0;
 const NEVER: Duration = Duration::MAX;
 
-/// The chance that a version fails a request, by the path and the second. `None`: it hangs.
+/// The probability that a version fails a request, given the path and the time in seconds. `None`
+/// means that the request hangs.
 type Program = fn(usize, u64) -> Option<f64>;
 const GOOD: Program = |_, _| Some(0.0);
 const FLAKY: Program = |_, _| Some(0.03);
@@ -24,7 +26,7 @@ const ONE_BAD_PATH: Program = |path, _| Some(if path == 1 { 1.0 } else { 0.0 });
 const BAD_FRONT_PAGE: Program = |path, _| Some(if path == FRONT_PAGE { 1.0 } else { 0.0 });
 const ALL_BUT_FRONT_PAGE: Program = |path, _| Some(if path == FRONT_PAGE { 0.0 } else { 1.0 });
 
-/// Requests at random times. `None` stands for any client or any path.
+/// A stream of requests at random times. `None` in a field means any client or any path.
 #[derive(Clone, Copy)]
 struct Load {
     per_second: f64,
@@ -49,7 +51,7 @@ struct Site<'a> {
     nodes: u128,
     /// All clients come through the first node.
     has_one_ingress: bool,
-    /// What the last node answers in place of the truth.
+    /// False counts that the last node reports instead of its real ones.
     lie: Option<&'a Versions<Tally>>,
     /// For how long a download from the new version waits for its client.
     held_for: Duration,
@@ -196,8 +198,8 @@ fn what_earlier_tasks_have_left_unanswered_while_they_started_is_no_reason_for_a
         let counts = Counts { sent, served, failed: 0 };
         Tally { clients: [counts; BUCKETS], paths: [counts; BUCKETS], probes: Counts::default() }
     };
-    // The first new task is starting for 20 s. At the end of the wait, the third is, beside two
-    // that serve.
+    // The first new task takes 20 s to start. When the wait ends, the third task is still starting,
+    // while two others are serving.
     for (second, new_tasks, new) in [(0, 1, answered(0, 10)), (55, 3, answered(2, 3))] {
         let now = Duration::from_secs(second);
         let ids = Versions { old: 0..1, new: 1..1 + new_tasks };
@@ -430,11 +432,11 @@ fn a_bad_path_a_scanner_a_quiet_night_or_a_short_outage_raises_no_alarm() {
     }
 }
 
-/// When each result first came.
+/// The time at which each analysis result first appeared.
 #[derive(Debug)]
 struct Run {
     went_on: Duration,
-    /// When an update was last free to go on.
+    /// The last time at which the result allowed an update to continue.
     last_went_on: Duration,
     failed: Duration,
     proven: Duration,
@@ -488,7 +490,7 @@ fn run(site: Site<'_>, limit: Duration, mut dice: Dice) -> Run {
     Run { probes: trial.score().probes.new.sent, ..run }
 }
 
-/// What one node counts in one poll.
+/// Simulates the request counts of one node for one poll.
 fn count(
     site: Site<'_>,
     node: u128,
@@ -528,7 +530,7 @@ fn alarms(program: Program, loads: &[Load], seed: u64) -> Vec<Option<Degree>> {
     (0..120).map(&mut look).collect()
 }
 
-/// The requests that `loads` bring within `span`.
+/// Simulates the requests that `loads` send within `span`, and returns their counts.
 fn tally(
     program: Program,
     loads: &[Load],
@@ -558,13 +560,13 @@ fn tally(
     tally
 }
 
-/// The same numbers from all clients, on all paths, and for the probes.
+/// Returns a tally with the same counts for every client, every path and the probes.
 fn flood(served: u64, failed: u64) -> Tally {
     let counts = Counts { sent: served.max(failed), served, failed };
     Tally { clients: [counts; BUCKETS], paths: [counts; BUCKETS], probes: counts }
 }
 
-/// SplitMix64.
+/// A SplitMix64 random number generator.
 struct Dice(u64);
 
 impl Dice {

@@ -85,7 +85,8 @@ fn scanners_refusals_of_both_versions_and_a_lying_node_fail_no_release() {
     check(&SETUPS, &[SCANNER], GOOD, attacked, Ok(20));
 }
 
-/// `expected` has the second by which the update has ended well, or has failed.
+/// Simulates an update in each setup. `expected` is the second by which it must have succeeded
+/// (`Ok`) or failed (`Err`).
 #[track_caller]
 fn check(setups: &[Setup], loads: &[Load], old: Program, new: Program, expected: Result<u64, u64>) {
     for (seed, setup) in (0..).zip(setups) {
@@ -95,7 +96,7 @@ fn check(setups: &[Setup], loads: &[Load], old: Program, new: Program, expected:
     }
 }
 
-/// Plays an update: the old version serves alone until the trial lets the new one start.
+/// Simulates an update: the old version serves alone until release analysis lets the new one start.
 fn release(
     setup: Setup,
     loads: &[Load],
@@ -183,7 +184,8 @@ fn reception(status: u16) -> Reception {
     }
 }
 
-/// The same requests as the search for failures sees them.
+/// Converts the requests to the counts that failure detection uses, with every request counted as
+/// served.
 fn without_failures(receptions: &Receptions) -> Tally {
     let served = |sent: u64| Counts { sent, served: sent, failed: 0 };
     Tally {

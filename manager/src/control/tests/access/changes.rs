@@ -1,5 +1,5 @@
-//! The ways around a check: chosen ids, labels, texts, watches, and what happens between the check
-//! and the write.
+//! Tests attempts to bypass access checks: through chosen ids, labels, texts and watches, and
+//! through changes between the check and the write.
 
 use super::matrix::{item, restore};
 use super::team::{BANK, NODE, SHOP, as_dan, create, send, with_stacks};
@@ -70,7 +70,8 @@ async fn an_id_that_the_caller_chooses_reaches_no_other_stack() {
         PlanChanges { secrets: vec![secret.clone()], ..PlanChanges::default() }.into(),
         secret.into(),
         staged("shop", 1).into(),
-        // A failed deployment discards the parts with its id.
+        // The deployment's id must be rejected too, because a failed deployment discards the staged
+        // parts with its id.
         SHOP.deployment(7, Vec::new()).into(),
     ];
     for request in requests {
@@ -105,7 +106,8 @@ async fn a_label_moves_no_object_whoever_changes_it() {
 #[tokio::test]
 async fn an_error_names_only_what_the_caller_sees() {
     let world = with_stacks(&[SHOP, BANK]).await;
-    for (stack, holder) in [(SHOP, "by service `shop_web`"), (BANK, "another stack has port")] {
+    let owners = [(SHOP, "by service `shop_web`"), (BANK, "another stack publishes port")];
+    for (stack, holder) in owners {
         let mut request = SHOP.service(7, "new");
         request.spec.endpoint.ports.push(stack.port());
         let refusal = as_dan(&world, request).await.unwrap_err();
@@ -268,8 +270,8 @@ async fn a_task_that_is_older_than_its_services_spec_is_entered_by_its_own() {
 async fn a_restore_from_a_shared_repository_takes_only_backups_of_the_own_stack() {
     for (of, is_restored) in [(SHOP, true), (BANK, false)] {
         let world = with_stacks(&[SHOP, BANK]).await;
-        // The repository says whose backup it is, and a volume of this name may have been
-        // another's.
+        // Only the volume id in the repository shows whose backup this is: a volume with the same
+        // name may have belonged to another stack.
         let backup = ListedBackup {
             snapshot: "abcdef01".repeat(8),
             at: Timestamp(0),
@@ -326,7 +328,7 @@ async fn a_watch_tells_nothing_of_another_stack_also_when_it_resumes() {
     );
 }
 
-/// What a viewer's watch sends up to its first position.
+/// Collects the events that a viewer's watch sends up to its first position.
 async fn round(world: &World, start: WatchStart) -> (BTreeSet<String>, Version) {
     use WatchKind::{Config, Network, Secret, Service, Task, Volume};
     let kinds = [Service, Task, Network, Volume, Secret, Config].into();
@@ -372,7 +374,7 @@ pub(super) fn update(
 /// Runs the leader's loop until it has nothing to do.
 pub(super) async fn run_deployer(world: &World) {
     let now = Moment::from(Timestamp(1));
-    // No id of an earlier run comes again.
+    // Derive the ids from the store's version, so that they differ from those of earlier runs.
     let first_id = (1 + world.store.view().version().0) << 40;
     let (mut deployer, ids) = (Deployer::default(), CountingIds::after(first_id));
     loop {

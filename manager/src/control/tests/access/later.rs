@@ -1,4 +1,5 @@
-//! What the leader does for a deployer long after its request: releases, rollbacks and promotions.
+//! Tests the actions that the leader takes on a deployer's behalf long after the request: releases,
+//! rollbacks and promotions.
 
 use super::changes::{run_deployer, update};
 use super::matrix::item;
@@ -30,7 +31,7 @@ const HOST_IS_TAKEN: &str = "another stack uses its host name";
 const LOCKED: &str = "only admins can change or enter stack `shop`";
 const AUTHOR_IS_GONE: &str = "no longer a deployer of stack `shop`";
 
-/// What happens between a deployer's request and its effect.
+/// An event that occurs between a deployer's request and its effect.
 #[derive(Debug, Clone, Copy)]
 enum Meanwhile {
     Nothing,
@@ -89,9 +90,9 @@ async fn a_waiting_service_is_released_only_if_its_author_could_still_ask_for_it
         (Meanwhile::RoleIsRevoked, Some(AUTHOR_IS_GONE)),
         (Meanwhile::HostIsRevoked, Some("needs a grant of the host name")),
         (Meanwhile::HostIsTaken, Some(HOST_IS_TAKEN)),
-        (Meanwhile::PortIsTaken, Some("another stack has port 8500")),
-        (Meanwhile::AliasIsTaken, Some("another stack answers to `app`")),
-        (Meanwhile::BindIsDisallowed, Some("may not write `/srv/shop`")),
+        (Meanwhile::PortIsTaken, Some("another stack publishes port 8500")),
+        (Meanwhile::AliasIsTaken, Some("another stack already uses the name `app`")),
+        (Meanwhile::BindIsDisallowed, Some("may not write the host path `/srv/shop`")),
         (Meanwhile::StackIsLocked, Some(LOCKED)),
     ] {
         let world = team().await;
@@ -139,7 +140,7 @@ async fn a_waiting_service_gets_no_image_whose_allowance_was_taken_away() {
     write(&world, Object::StackPart(Box::new(part))).await;
     run_deployer(&world).await;
     let warnings = disallow(&world, image()).await.concat();
-    assert!(warnings.contains("waiting deployment of service `shop_app`"), "{warnings}");
+    assert!(warnings.contains("pending deployment of service `shop_app`"), "{warnings}");
     open_gate(&world).await;
     let stage = member(&world, "shop_app").stage;
     assert!(
@@ -170,8 +171,8 @@ async fn a_failed_update_rolls_back_unless_that_brings_what_a_deployer_may_not_h
         (Meanwhile::AuthorIsRemoved, None),
         (Meanwhile::HostIsRevoked, None),
         (Meanwhile::HostIsTaken, Some(HOST_IS_TAKEN)),
-        (Meanwhile::AliasIsTaken, Some("another stack answers to `app`")),
-        (Meanwhile::BindIsDisallowed, Some("may not write `/srv/shop`")),
+        (Meanwhile::AliasIsTaken, Some("another stack already uses the name `app`")),
+        (Meanwhile::BindIsDisallowed, Some("may not write the host path `/srv/shop`")),
         (Meanwhile::StackIsLocked, Some(LOCKED)),
     ] {
         let world = giving_up_claims().await;
@@ -182,7 +183,7 @@ async fn a_failed_update_rolls_back_unless_that_brings_what_a_deployer_may_not_h
         if let Some(words) = refusal {
             assert_eq!(status.state, UpdateState::Paused);
             assert!(status.message.contains(words), "{meanwhile:?}: {status:?}");
-            assert!(status.message.ends_with("as an admin if the stack is locked"), "{status:?}");
+            assert!(status.message.ends_with("if the stack is locked)"), "{status:?}");
         }
     }
 }
@@ -192,7 +193,8 @@ async fn a_later_version_does_not_hide_that_a_deployer_has_given_a_route_up() {
     for padding in [0, 70_000] {
         let world = giving_up_claims().await;
         let pad = |spec: &mut ServiceSpec| spec.task.container.args = vec!["x".repeat(padding)];
-        // The large version takes the place of the small one, and is not kept itself.
+        // With padding, the new version displaces the previous one from the history, and is too
+        // large to be kept there itself.
         as_dan(&world, update(&world, APP, pad)).await.unwrap();
         Meanwhile::HostIsTaken.happen(&world).await;
         update_as_root(&world, |spec| spec.task.force_update = 1).await;
@@ -222,10 +224,11 @@ async fn a_stack_goes_back_only_with_the_services_that_a_deployer_could_take_bac
     for (meanwhile, refusal) in [
         (Meanwhile::HostIsRevoked, None),
         (Meanwhile::HostIsTaken, Some(HOST_IS_TAKEN)),
-        (Meanwhile::BindIsDisallowed, Some("may not read `/srv/shop`")),
+        (Meanwhile::BindIsDisallowed, Some("may not read the host path `/srv/shop`")),
     ] {
         let world = team().await;
-        // A service that writes data never rolls back automatically.
+        // Make the mount read-only, because a service that writes data never rolls back
+        // automatically.
         let mut spec = Box::new(claiming());
         spec.task.container.mounts[0].read_only = true;
         as_dan(&world, CreateService { id: APP, spec, is_strict: false }).await.unwrap();
@@ -309,14 +312,15 @@ async fn disallowing_names_the_services_that_have_the_thing_or_can_get_it() {
     let expected = [
         "`--bind /srv/shop` is still used by service `shop_now`:",
         "`--bind /srv/shop` is in an earlier version of service `shop_app`:",
-        "`--bind /srv/shop` is in a waiting deployment of service `shop_soon`:",
+        "`--bind /srv/shop` is in a pending deployment of service `shop_soon`:",
     ];
     let is_as_expected = warnings.len() == expected.len()
         && warnings.iter().zip(expected).all(|(warning, start)| warning.starts_with(start));
     assert!(is_as_expected, "{warnings:?}");
 }
 
-/// The two stacks, where `dan` may ask for all of [`claiming`].
+/// Creates a cluster with both stacks, in which `dan` is permitted everything that [`claiming`]
+/// uses.
 async fn team() -> World {
     let world = with_stacks(&[SHOP, BANK]).await;
     let mut grant = Grant::new(Role::Deployer, vec!["shop".parse().unwrap()]);
@@ -380,7 +384,8 @@ fn bind() -> Allowed {
     Allowed::Bind { path: "/srv/shop".to_owned(), read_only: false }
 }
 
-/// Unlike [`World::ask`], this names an author, as each request of a user does.
+/// Updates the service as root. Unlike [`World::ask`], this sets an author, as every user request
+/// does.
 async fn update_as_root(world: &World, change: impl FnOnce(&mut ServiceSpec)) {
     let request = update(world, APP, change).into();
     world.api.answer_user(Actor::root("root"), request).await.unwrap().collect().await.unwrap();

@@ -59,7 +59,8 @@ async fn a_deployer_is_refused_none_of_these_in_its_own_stack() {
         let outcome = send(&world, "dan", request.clone()).await;
         let code = outcome.as_ref().err().map(|error| error.code);
         let is_refused = matches!(code, Some(ErrorCode::PermissionDenied | ErrorCode::NotFound));
-        // This replica is no one-off task.
+        // Only `RemoveOneOff` may be refused, because the task that it names is a replica and not a
+        // one-off task.
         assert!(!is_refused || kind(&request) == "RemoveOneOff", "{request:?}: {outcome:?}");
         assert!(!has(&outcome, "bank") && !has(&outcome, "password-of-root"), "{request:?}");
         with_password.extend(has(&outcome, &SHOP.password()).then(|| kind(&request)));
@@ -69,8 +70,8 @@ async fn a_deployer_is_refused_none_of_these_in_its_own_stack() {
     }
 }
 
-/// A new request is in the samples at once, so it needs a row in one of the tables, or else must be
-/// closed.
+/// Every request that is not listed in `reads` or `writes` must be denied to non-admins. New
+/// request types are covered automatically, because they appear in the samples.
 #[tokio::test]
 async fn all_other_requests_need_an_admin() {
     let world = with_stacks(&[SHOP, BANK]).await;
@@ -92,12 +93,13 @@ fn kind(request: &ControlRequest) -> String {
     format!("{request:?}").split('(').next().unwrap().to_owned()
 }
 
-/// Searches the bytes, because `Debug` leaves secrets out.
+/// Whether the encoded outcome contains `text`. It searches the bytes, because `Debug` omits
+/// secrets.
 fn has(outcome: &Outcome, text: &str) -> bool {
     codec::encode(outcome).unwrap().windows(text.len()).any(|bytes| bytes == text.as_bytes())
 }
 
-/// What a viewer of the stack may ask.
+/// Returns the requests that a viewer of the stack may make.
 fn reads(stack: Stack) -> Vec<ControlRequest> {
     let bits = stack.bits;
     let service_id = ServiceId::from_bits(bits);
@@ -128,7 +130,8 @@ fn reads(stack: Stack) -> Vec<ControlRequest> {
         ask::ListStacks.into(),
         ask::GetStack(stack.name.to_owned()).into(),
     ];
-    // By name, by id, by a beginning that is unique, and by one that the ids of both stacks have.
+    // Look each object up by name, by id, by a unique id prefix, and by a prefix that the ids of
+    // both stacks share.
     let id = service_id.to_string();
     let texts = |key| [stack.named(key), id.clone(), id[..24].to_owned(), id[..5].to_owned()];
     all.extend(texts("web").map(|text| ControlRequest::from(ask::FindService(text))));
@@ -140,7 +143,7 @@ fn reads(stack: Stack) -> Vec<ControlRequest> {
     all
 }
 
-/// What only a deployer of the stack may ask.
+/// Returns the requests that need the deployer role in the stack.
 fn writes(stack: Stack) -> Vec<ControlRequest> {
     [service_writes(stack), stack_writes(stack), volume_writes(stack)].concat()
 }
@@ -258,7 +261,8 @@ fn volume_writes(stack: Stack) -> Vec<ControlRequest> {
     ]
 }
 
-/// The forms of a deployer's requests that need an admin even in its own stack.
+/// Returns the variants of a deployer's requests that need an admin even within the deployer's own
+/// stack.
 fn beyond_the_stack() -> Vec<ControlRequest> {
     let directory =
         DataSource::Local(shoal_model::volume::found::LocalData::Directory("/etc".to_owned()));

@@ -1,4 +1,4 @@
-//! What viewers and deployers may do and see.
+//! Tests the permissions of viewers and deployers, and which objects they can see.
 
 mod changes;
 mod later;

@@ -85,7 +85,7 @@ impl Stack {
         CreateSecret { id: SecretId::from_bits(bits), spec: Box::new(spec), data }
     }
 
-    /// A version that follows the first.
+    /// Returns a request that deploys the stack's second version.
     pub(super) fn deployment(self, bits: u128, items: Vec<Item>) -> DeployStack {
         DeployStack {
             name: self.name.to_owned(),
@@ -109,7 +109,7 @@ impl Stack {
         }
     }
 
-    /// Both stacks write to one place.
+    /// Returns the stack's backup repository. Both stacks use the same location.
     pub(super) fn repository(self) -> Repository {
         Repository { location: "/backups".to_owned(), secret: self.named("key") }
     }
@@ -153,8 +153,8 @@ impl Stack {
     }
 }
 
-/// The stacks come last and in their order, so the earlier objects are the same whatever follows
-/// them.
+/// Creates a cluster with these stacks. They are created last and in order, so that earlier objects
+/// are the same whichever stacks follow.
 pub(super) async fn with_stacks(stacks: &[Stack]) -> World {
     let world = World::new();
     world.consensus.propose(vec![StoreAction::RaiseFeatureLevel(level::V0_4)]).await.unwrap();

@@ -6,9 +6,9 @@ use shoal_model::NodeId;
 use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
 use shoal_wire::v1::event::Tone::{self, Bad, Good, Neutral, Warning};
 
-/// As many digits of a commit's id as git shows.
+/// The length of an abbreviated commit id, as git shows it.
 const COMMIT_DIGITS: usize = 7;
-/// As many digits of a snapshot's id as restic shows.
+/// The length of an abbreviated snapshot id, as restic shows it.
 const SNAPSHOT_DIGITS: usize = 8;
 
 pub(super) fn stack(facts: &Facts<'_>) -> Option<Told> {
@@ -37,7 +37,8 @@ pub(super) fn stack(facts: &Facts<'_>) -> Option<Told> {
     })
 }
 
-/// Such as ` (commit 1a2b3c4: Fix the cart)`, or nothing.
+/// Returns a suffix that describes the release, such as ` (commit 1a2b3c4: Fix the cart)`, or an
+/// empty string.
 fn release(facts: &Facts<'_>) -> String {
     let commit = facts.get("commit").map(|id| id.get(..COMMIT_DIGITS).unwrap_or(id));
     let dirty = if facts.get("dirty").is_some() { " with uncommitted changes" } else { "" };
@@ -66,9 +67,9 @@ pub(super) fn service(facts: &Facts<'_>) -> Option<Told> {
         let text = match facts.get("image.old").map(short).filter(|old| *old != new) {
             Some(old) => format!("The image of service {name} changed from {old} to {new}."),
             None if facts.get("updatestate.new") == Some("rollback_started") => {
-                format!("Service {name} goes back to the previous build of the image {new}.")
+                format!("Service {name} is reverting to the previous build of the image {new}.")
             }
-            None => format!("Service {name} got another build of the image {new}."),
+            None => format!("Service {name} was updated to another build of the image {new}."),
         };
         all.push((Neutral, text));
     }
@@ -93,7 +94,7 @@ pub(super) fn service(facts: &Facts<'_>) -> Option<Told> {
         Some("paused") => (Warning, "was paused"),
         Some("completed") => (Good, "completed"),
         Some("rollback_started") => (Warning, "is being rolled back"),
-        Some("rollback_paused") => (Bad, "was being rolled back, and that has paused"),
+        Some("rollback_paused") => (Bad, "was being rolled back, but the rollback has paused"),
         Some("rollback_completed") => (Warning, "was rolled back"),
         _ => (Neutral, ""),
     };
@@ -152,21 +153,22 @@ pub(super) fn task(facts: &Facts<'_>) -> Option<Told> {
     Some((tone, format!("{task} {what}.")))
 }
 
-/// What a node's update says for each new value of an attribute.
+/// The sentences for node update events. Each entry has an attribute, its new value, a tone and the
+/// text.
 const NODE_CHANGES: [(&str, &str, Tone, &str); 13] = [
     ("state.new", "ready", Good, "is connected and ready"),
-    ("state.new", "down", Bad, "stopped answering, and was declared down"),
+    ("state.new", "down", Bad, "stopped responding, and was marked as down"),
     ("state.new", "disconnected", Warning, "lost its connection to the managers"),
     ("state.new", "unknown", Neutral, "has not reported to the new leader yet"),
-    ("availability.new", "active", Neutral, "takes tasks again"),
+    ("availability.new", "active", Neutral, "accepts tasks again"),
     ("availability.new", "pause", Neutral, "was paused, so it gets no new tasks"),
     ("availability.new", "drain", Neutral, "is being drained of its tasks"),
     ("role.new", "manager", Neutral, "became a manager"),
     ("role.new", "worker", Neutral, "became a worker"),
     ("leader.new", "true", Neutral, "became the leader"),
     ("leader.new", "false", Neutral, "is no longer the leader"),
-    ("reachability.new", "reachable", Good, "answers the other managers again"),
-    ("reachability.new", "unreachable", Warning, "does not answer the other managers"),
+    ("reachability.new", "reachable", Good, "responds to the other managers again"),
+    ("reachability.new", "unreachable", Warning, "does not respond to the other managers"),
 ];
 
 pub(super) fn node(facts: &Facts<'_>) -> Option<Told> {
@@ -207,7 +209,7 @@ fn replacement(facts: &Facts<'_>) -> String {
         (Some("failover"), _) => "failed over to its standby copy",
         (Some("reset"), _) => "was reset, and is now empty",
         (Some("adoption"), _) => "adopted other data",
-        (Some("conversion"), _) => "was converted for snapshots and standby copies",
+        (Some("conversion"), _) => "was converted to support snapshots and standby copies",
         _ => "got other data",
     };
     words.to_owned()

@@ -1,4 +1,4 @@
-//! The sentences for the beginning and the end of each kind of condition.
+//! The sentences that describe the start and the end of each kind of condition.
 //!
 //! A condition also ends when its object is removed, or when it simply ages out. So the sentence
 //! for an end says only that the problem is over, and does not promise that all is well.
@@ -48,7 +48,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::DiskFilled,
         "Something was filling the disk of node NAME.",
-        "Nothing is reported to fill the disk of node NAME any more.",
+        "The warning that the disk of node NAME was filling up has ended.",
     ),
     (
         Kind::MemoryLow,
@@ -57,13 +57,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::NetworkStale,
-        "Some nodes do not apply changes of the cluster's network.",
-        "All running nodes apply changes of the cluster's network again.",
+        "Some nodes are not applying changes to the cluster's network.",
+        "All running nodes are applying changes to the cluster's network again.",
     ),
     (
         Kind::MeshPathBroken,
         "Some nodes can't reach each other over the cluster's network.",
-        "No path between running nodes is broken any more.",
+        "All running nodes can reach each other again.",
     ),
     (
         Kind::ReplicasMissing,
@@ -130,12 +130,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::AutomationStalled,
         "Service NAME can't be scaled automatically, or its automatic image updates are failing.",
-        "The automation of service NAME is no longer stalled.",
+        "Autoscaling and automatic image updates of service NAME are no longer stalled.",
     ),
     (
         Kind::CopiesSplit,
         "The standby copies of volume NAME and of the volumes used with it are not from the same moment.",
-        "The standby copies of volume NAME are no longer out of step with the others.",
+        "The standby copies of volume NAME are no longer out of sync with those of the volumes \
+         used with it.",
     ),
     (
         Kind::FailoverNotArmed,
@@ -155,7 +156,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::VolumeDataMissing,
         "The data of volume NAME is missing on its node.",
-        "Volume NAME no longer lacks data that a service needs.",
+        "Volume NAME is no longer missing data that a service needs.",
     ),
     (
         Kind::VolumeRoomLow,
@@ -164,7 +165,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::VolumeInDoubt,
-        "A node may have newer data of volume NAME than the cluster knows of.",
+        "A node may have newer data of volume NAME than the cluster has recorded.",
         "Volume NAME no longer has conflicting data.",
     ),
     (
@@ -190,7 +191,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::BackupsReduced,
         "The backups of volume NAME were turned off, or made less frequent.",
-        "The warning about fewer backups of volume NAME has ended.",
+        "The warning that backups of volume NAME were turned off or reduced has ended.",
     ),
     (
         Kind::ClusterRestored,
@@ -205,7 +206,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::BackupSplit,
         "Volume NAME is not backed up at the same moment as the volumes used with it.",
-        "The backup of volume NAME is no longer out of step with the others.",
+        "The backup of volume NAME is no longer out of sync with those of the volumes used with \
+         it.",
     ),
     (
         Kind::BackupPauseLong,
@@ -214,8 +216,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::NotBackedUp,
-        "Volume NAME is being written to, and gets no backups.",
-        "The notice that volume NAME gets no backups has ended.",
+        "Volume NAME is being written to, but is not backed up.",
+        "The notice that volume NAME is not backed up has ended.",
     ),
     (
         Kind::ClusterRehearsalFailed,
@@ -244,8 +246,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::RoutesUnreviewed,
-        "Nobody has reviewed the routes that Traefik's labels open.",
-        "The routes that Traefik's labels open no longer need a review.",
+        "The routes created from Traefik labels have not been reviewed.",
+        "The routes created from Traefik labels no longer need a review.",
     ),
     (
         Kind::RouteFailing,
@@ -254,8 +256,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::PathFailing,
-        "A path of service NAME that used to work is failing.",
-        "No path of service NAME is seen to fail any more.",
+        "A URL path of service NAME that used to work is failing.",
+        "No URL path of service NAME is reported as failing any more.",
     ),
     (
         Kind::PortTaken,
@@ -264,13 +266,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::ReplicaGroupColocated,
-        "One node has a majority of the replica group of service NAME.",
-        "No node has a majority of the replica group of service NAME any more.",
+        "One node runs a majority of the replica group of service NAME.",
+        "No node runs a majority of the replica group of service NAME any more.",
     ),
     (
         Kind::ReplicaGroupWaiting,
-        "Service NAME waits for a member of its replica group.",
-        "Service NAME no longer waits for a member of its replica group.",
+        "An update, drain or move of service NAME is waiting for a member of its replica group.",
+        "Service NAME is no longer waiting for a member of its replica group.",
     ),
     (
         Kind::TaskUnkillable,
@@ -284,8 +286,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::RouteUnanswered,
-        "No task of service NAME answers on the port of its route.",
-        "The route of service NAME is no longer unanswered.",
+        "No task of service NAME responds on the port of its route.",
+        "The route of service NAME is no longer reported as unresponsive.",
     ),
     (
         Kind::RoutePortsClosed,
@@ -294,7 +296,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::FloatingAddressFailing,
-        "A floating IP does not lead to a working node.",
+        "A floating IP does not point to a working node.",
         "No floating IP is failing any more.",
     ),
     (
@@ -304,13 +306,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::DnsRecordStale,
-        "The host name of a route leads to a node that is down or gone.",
-        "No host name is known to lead to a node that is down or gone any more.",
+        "The host name of a route points to a node that is down or was removed.",
+        "No host name is reported to point to a down or removed node any more.",
     ),
     (
         Kind::DnsRecordsFailing,
         "The DNS records of the routes can't be kept up to date.",
-        "The DNS records of the routes are no longer failing.",
+        "Updates of the routes' DNS records are no longer failing.",
     ),
     (
         Kind::AuditFailing,
@@ -319,8 +321,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::MoveUnfinished,
-        "A move from Docker has stopped an application on node NAME, and has not finished.",
-        "Node NAME no longer has an unfinished move from Docker.",
+        "A migration from Docker has stopped an application on node NAME, and has not finished.",
+        "Node NAME no longer has an unfinished migration from Docker.",
     ),
     (
         Kind::CopyUnknown,
@@ -334,7 +336,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::ManagerLogDamaged,
-        "Manager NAME had a damaged copy of the cluster's state, and gets a new one. Its disk may be failing.",
+        "Manager NAME had a damaged copy of the cluster's state, which is being replaced. Its \
+         disk may be failing.",
         "The damage on manager NAME is no longer reported.",
     ),
 ];

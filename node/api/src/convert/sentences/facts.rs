@@ -5,7 +5,7 @@ use shoal_model::monitoring::event::Event;
 use shoal_model::task::priority::Shortage;
 use shoal_wire::v1::event::Tone;
 
-/// As many digits of an id as Docker shows.
+/// The length of an abbreviated id, as Docker shows it.
 const SHORT_ID_DIGITS: usize = 12;
 
 /// One or more whole sentences, and their tone.
@@ -25,7 +25,7 @@ impl Facts<'_> {
         &self.event.action
     }
 
-    /// An attribute that is not empty.
+    /// Returns the event's attribute `key`, unless it is absent or empty.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         self.event.attributes.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -35,12 +35,12 @@ impl Facts<'_> {
         short(self.get("name").unwrap_or(&self.event.actor_id))
     }
 
-    /// ` on node NAME`, or nothing.
+    /// Returns the suffix ` on node NAME`, or an empty string if the node is unknown.
     pub(super) fn on_node(&self) -> String {
         self.node.map(|node| format!(" on node {node}")).unwrap_or_default()
     }
 
-    /// ` with exit code N`, or nothing.
+    /// Returns the suffix ` with exit code N`, or an empty string if the event has no exit code.
     pub(super) fn with_exit_code(&self) -> String {
         self.get("exitCode").map(|code| format!(" with exit code {code}")).unwrap_or_default()
     }

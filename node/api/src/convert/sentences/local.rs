@@ -20,7 +20,8 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
         "restart" => (Neutral, format!("{it} was restarted")),
         "stop" => (Neutral, format!("{it} was stopped")),
         "kill" => (Neutral, format!("{it} was sent signal {}", facts.get("signal").unwrap_or("?"))),
-        // These two codes are those of SIGKILL and SIGTERM, with which every container is stopped.
+        // Exit codes 137 and 143 come from SIGKILL and SIGTERM, which a normal stop sends, so they
+        // get a neutral tone.
         "die" if matches!(facts.get("exitCode"), Some("0" | "137" | "143")) => {
             (Neutral, format!("{it} ended{code}"))
         }
@@ -31,7 +32,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
             (Bad, format!("{it} could not start a process or a thread{why}; see `--limit-pids`"))
         }
         "out_of_processes" => {
-            (Bad, format!("{it} was killed, because it left no processes to others"))
+            (Bad, format!("{it} was killed, because it was exhausting the node's process limit"))
         }
         "destroy" => (Neutral, format!("{it} was removed")),
         "pause" => (Neutral, format!("{it} was paused")),
@@ -46,7 +47,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
         "health_status" | "health_status: starting" => {
             (Neutral, format!("{it} is waiting for its health check"))
         }
-        "exec_create" => (Neutral, format!("a command was prepared in {it}")),
+        "exec_create" => (Neutral, format!("an exec instance was created in {it}")),
         "exec_start" => (Neutral, format!("a command was run in {it}")),
         "exec_die" => (Neutral, format!("a command in {it} ended{code}")),
         "exec_detach" => (Neutral, format!("a client detached from a command in {it}")),
@@ -57,7 +58,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
         "archive-path" => (Neutral, format!("files were copied out of {it}")),
         "extract-to-dir" => (Neutral, format!("files were copied into {it}")),
         "export" => (Neutral, format!("the files of {it} were exported")),
-        "commit" => (Neutral, format!("an image was made from {it}")),
+        "commit" => (Neutral, format!("an image was created from {it}")),
         "port-forward" => {
             let port = facts.get("port").unwrap_or("?");
             (Neutral, format!("a connection was forwarded to port {port} of {it}"))
@@ -67,7 +68,7 @@ pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {
     Some((tone, capitalized(&text) + "."))
 }
 
-/// An image, a volume, a network or the builder.
+/// Returns the sentence for an event about an image, a volume, a network or the builder.
 pub(super) fn object(facts: &Facts<'_>) -> Option<Told> {
     let kind = facts.event.kind.as_str();
     let on_node = facts.on_node();
@@ -101,7 +102,7 @@ pub(super) fn daemon(facts: &Facts<'_>) -> Option<Told> {
     let on_node = facts.on_node();
     Some(match facts.action() {
         "start" => (Neutral, format!("The daemon{on_node} started.")),
-        "reload" => (Neutral, format!("The daemon{on_node} read its settings again.")),
+        "reload" => (Neutral, format!("The daemon{on_node} reloaded its settings.")),
         "events_lost" => {
             let count = facts.get("count").unwrap_or("some");
             (Warning, format!("The daemon{on_node} could not record {count} of its events."))

@@ -15,7 +15,7 @@ use shoal_model::NodeId;
 use shoal_model::monitoring::event::{Event, EventType, Scope};
 use shoal_wire::v1::event::Tone;
 
-/// What happened, and whether that is good or bad news.
+/// A description of an event, with its tone (good, bad or neutral).
 pub(crate) struct Sentence {
     pub(crate) text: String,
     pub(crate) tone: Tone,

@@ -102,7 +102,7 @@ fn an_update_tells_each_change_and_has_the_gravest_tone() {
         The update of service web is being rolled back.";
     assert_eq!(of_cluster(EventType::Service, "update", changes), (Tone::Warning, text.to_owned()));
     let (_, text) = of_cluster(EventType::Service, "update", &changes.replace("shop:2", "shop:1"));
-    assert!(text.starts_with("Service web goes back to the previous build"), "{text}");
+    assert!(text.starts_with("Service web is reverting to the previous build"), "{text}");
 }
 
 #[test]

@@ -41,10 +41,11 @@ const LAST_ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The kernel's buffer size in each direction between the relay and the server.
 const PAIR_BUFFER_BYTES: usize = 32 << 10;
 const BACKLOG: u32 = 1_024;
-/// The pause after a failure to accept a connection, for example without descriptors.
+/// The pause after a failure to accept a connection, for example because file descriptors have run
+/// out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A port that listens. Dropping it ends all its connections.
+/// The listener of the access port. Dropping it closes all its connections.
 pub(super) struct Listener {
     /// The TLS settings for future handshakes.
     pub(super) tls: watch::Sender<Arc<Tls>>,
@@ -53,7 +54,7 @@ pub(super) struct Listener {
     released: CancellationToken,
 }
 
-/// What the connections of one listener share.
+/// State shared by the connections of one listener.
 struct Shared {
     requests: Arc<Requests>,
     tls: watch::Receiver<Arc<Tls>>,
@@ -96,14 +97,14 @@ impl Listener {
         Ok(Self { tls, closing: closed.drop_guard(), released })
     }
 
-    /// Returns once the port is free. The connections end a moment later.
+    /// Closes the listener, and returns once the port is free. The connections end a moment later.
     pub(super) async fn close(self) {
         drop(self.closing);
         self.released.cancelled().await;
     }
 }
 
-/// One socket serves both families, unless the kernel has no IPv6.
+/// Binds one dual-stack socket, or an IPv4 socket if the kernel has no IPv6.
 fn bind(number: u16) -> io::Result<TcpListener> {
     let (socket, everywhere) = match TcpSocket::new_v6() {
         Ok(socket) => {
@@ -118,7 +119,8 @@ fn bind(number: u16) -> io::Result<TcpListener> {
 }
 
 impl Shared {
-    /// The connections are tasks of the thread's runtime, and end with it.
+    /// Runs the accept loop. Each connection is a task on this thread's runtime, and ends when that
+    /// runtime does.
     async fn run(self: Arc<Self>, socket: TcpListener, releasing: DropGuard) {
         while let Some(accepted) = self.closed.run_until_cancelled(socket.accept()).await {
             let Ok((stream, from)) = accepted else {

@@ -11,9 +11,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// One identity may have this share of all connections: a quarter.
+/// The divisor for the connection limit of one identity, which may use a quarter of all
+/// connections.
 const IDENTITY_SHARE: usize = 4;
-/// The share of all logged-in connections that is reserved for admins: an eighth.
+/// The divisor for the connections reserved for admins, which are an eighth of all logged-in
+/// connections.
 const ADMIN_SHARE: usize = 8;
 
 /// The client of one connection.
@@ -40,7 +42,7 @@ impl Peer {
         }
     }
 
-    /// Notes the login of a new request, and counts the connection for its identity.
+    /// Records the login of a new request, and counts the connection against that identity's limit.
     pub(super) fn log_in(&self, login: &Authenticated, slots: &Arc<Slots>) -> ApiResult<()> {
         let (name, mut slot) = (login.access.name(), self.slot.lock());
         if slot.as_ref().is_none_or(|held| held.name != name) {

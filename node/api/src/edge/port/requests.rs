@@ -173,7 +173,8 @@ impl Requests {
         }
         let (head, body) = request.into_parts();
         let body = axum::body::to_bytes(body, LOGIN_BYTES_MAX).await.map_err(|_| {
-            let message = format!("the body of a login has at most {LOGIN_BYTES_MAX} bytes");
+            let message =
+                format!("the body of a login request is limited to {LOGIN_BYTES_MAX} bytes");
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
         })?;
         let api = self.api.for_caller(Caller::stranger(Some(address)));
@@ -240,7 +241,7 @@ fn check_origin(headers: &HeaderMap) -> ApiResult<()> {
     if site.is_some() && site == headers.get(HOST).map(HeaderValue::as_bytes) {
         return Ok(());
     }
-    Err(ApiError::new(StatusCode::FORBIDDEN, "the pages of other sites may not use this port"))
+    Err(ApiError::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed on this port"))
 }
 
 fn refusal(error: ApiError) -> Response {
@@ -263,7 +264,7 @@ mod tests {
     use super::*;
     use http::HeaderName;
 
-    /// From `NAME=VALUE|…`.
+    /// Builds headers from text in the form `NAME=VALUE|…`.
     fn headers(text: &str) -> HeaderMap {
         let pairs = text.split('|').filter_map(|pair| pair.split_once('='));
         pairs

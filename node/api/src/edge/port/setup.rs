@@ -20,7 +20,7 @@ pub struct PortOptions {
     pub report: watch::Sender<PortCheck>,
 }
 
-/// This node's copy of the store, as far as the access port needs it.
+/// The access port's interface to this node's copy of the store.
 pub trait PortOps: Send + Sync + 'static {
     /// `None` unless this node runs a manager and the port is open.
     fn setup(&self) -> Option<PortSetup>;

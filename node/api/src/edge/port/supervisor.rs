@@ -15,10 +15,10 @@ use std::time::{Duration, SystemTime};
 
 /// How soon a manager tries again to listen, for example while another program has the port.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How often an open port looks at the age of its certificate.
+/// How often an open port checks whether its certificate is due for renewal.
 const RENEWAL_CHECK_PERIOD: Duration = Duration::from_secs(600);
 
-/// Why a manager does not listen as it should.
+/// The reason why a manager can't listen on the access port.
 #[derive(Debug, thiserror::Error)]
 enum ListenError {
     #[error("failed to listen on port {number}")]
@@ -68,7 +68,7 @@ fn place_of(setup: &PortSetup) -> PortIdentity {
     (setup.port.number, shoal_transport::ca::sha256(&setup.port.root.certificate_der))
 }
 
-/// Opens the port, or gives it the certificates of `setup`.
+/// Opens the port or, if it is already open, updates its certificates from `setup`.
 fn follow(
     open: &mut Option<(PortIdentity, Listener)>,
     setup: PortSetup,

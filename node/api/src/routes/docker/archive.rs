@@ -1,4 +1,4 @@
-//! Files in and out of containers, as tar streams.
+//! Copies files into and out of containers, as tar streams.
 
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::body_reader;

@@ -150,10 +150,10 @@ fn build_id(api: &Api, params: &Params) -> ApiResult<String> {
     Ok(random_id())
 }
 
-/// The refusal of BuildKit's protocol to a caller who is not an admin.
+/// Returns the error for a non-admin caller that tries to use the BuildKit protocol.
 pub(super) fn no_buildkit() -> ApiError {
-    let message = "permission denied: only an admin builds with BuildKit's protocol: use `shoal stack deploy` or \
-                   `shoal build --stack STACK`, or set DOCKER_BUILDKIT=0";
+    let message = "permission denied: only an admin can build with BuildKit's protocol: use `shoal \
+         stack deploy` or `shoal build --stack STACK`, or set DOCKER_BUILDKIT=0";
     ApiError::new(StatusCode::FORBIDDEN, message)
 }
 
@@ -226,7 +226,8 @@ struct Work {
 type Later<T> = BoxFuture<'static, Result<T, BuildError>>;
 
 impl Work {
-    /// With `is_structured`, our own client draws the steps itself.
+    /// Runs a build with the classic builder's progress format. If `is_structured` is true, the
+    /// progress is sent as step events, which Shoal's client renders itself.
     fn classic(self, preparing: Later<Build>, is_structured: bool) -> Running {
         let Self { api, job, session } = self;
         let (sink, mut progress) = mpsc::channel(EVENTS_MAX);
@@ -263,7 +264,8 @@ impl Work {
         (steps.map(lines).flat_map(stream::iter).boxed(), work)
     }
 
-    /// Version 2: the progress is BuildKit's. With `is_json`, our own client gets it decoded.
+    /// Runs a version 2 build, which reports progress in BuildKit's format. If `is_json` is true,
+    /// the progress is sent decoded, for Shoal's client.
     fn traced(
         self,
         receiving: Later<(Context, BuildOptions)>,
@@ -338,7 +340,7 @@ async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Message>, BuildErro
     Ok(lines)
 }
 
-/// `--call=targets` and `--call=outline` as tables.
+/// Formats the report of `--call=targets` or `--call=outline` as tables.
 fn description_lines(report: &Value) -> Vec<Message> {
     let cell = |row: &Value, key: &str| match (&row[key], key == "name" && row["default"] == true) {
         (Value::String(text), true) => format!("{text} (default)").trim_start().to_owned(),
@@ -367,7 +369,8 @@ fn description_lines(report: &Value) -> Vec<Message> {
     lines
 }
 
-/// The message for a client that draws the steps itself, if it shows this event.
+/// Converts a progress event to a message for a client that renders the steps itself. Returns
+/// `None` for an event that such a client does not show.
 fn step_message(Progress { step, event }: Progress) -> Option<Message> {
     let mut message = Message::default();
     let event = match event {
@@ -392,7 +395,8 @@ fn step_message(Progress { step, event }: Progress) -> Option<Message> {
     Some(Message { step: Some((step, event)), ..message })
 }
 
-/// `shown` is the step of the previous line.
+/// Converts a progress event to lines of text. `shown` tracks the step to which the previous line
+/// belonged.
 fn step_lines(Progress { step, event }: Progress, shown: &mut usize) -> Vec<Message> {
     let resumed =
         std::mem::replace(shown, step) != step && !matches!(event, StepEvent::Started { .. });
@@ -458,7 +462,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(own_bytes(&removed)) }).into_response())
 }
 
-/// Returns the removed entries.
+/// Prunes the build cache, and returns the removed entries.
 pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<CacheUsage>> {
     let select = selection(params)?;
     let keep_bytes = bytes_to_keep(api, params).await?;
@@ -471,7 +475,7 @@ pub(super) fn own_bytes(entries: &[CacheUsage]) -> u64 {
     entries.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add)
 }
 
-/// Whether the filters select an entry.
+/// Returns a predicate that tests whether a cache entry matches the request's filters.
 pub(super) fn selection(params: &Params) -> ApiResult<impl Fn(&CacheUsage) -> bool + Sync + use<>> {
     let filters = params.filters(&[
         "until",

@@ -138,7 +138,7 @@ async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
     }
 }
 
-/// The request as the parameters of `POST /build/prune`.
+/// Converts a gRPC prune request to the parameters of `POST /build/prune`.
 fn cache_params(request: &PruneRequest) -> Params {
     let mut filters = Map::new();
     let conditions = request.filter.join(",");

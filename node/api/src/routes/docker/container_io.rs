@@ -69,7 +69,7 @@ pub(super) fn log_options(params: &Params) -> ApiResult<LogOptions> {
         stderr: params.flag("stderr"),
         since: params.time("since")?,
         until: params.time("until")?,
-        // As in Docker, anything but a count means all lines.
+        // As in Docker, any `tail` value that is not a line count means all lines.
         tail: params.get("tail").and_then(|text| text.parse().ok()),
     };
     if !options.stdout && !options.stderr {

@@ -1,4 +1,4 @@
-//! Containers: their life.
+//! Routes for the container lifecycle.
 
 use crate::body::Typed;
 use crate::caller::Permission::{Read, ReadSensitive, Write};
@@ -188,7 +188,8 @@ async fn wait(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
     Ok(Feed::Wait(Box::new(wait)).respond("application/json"))
 }
 
-/// A link is a name of the linked container, and clients don't escape its slash.
+/// Rejoins a link name of the form `parent/alias`. It arrives as two path segments, because clients
+/// don't escape the slash.
 fn link_name(Path((parent, alias)): Path<(String, String)>) -> Path<String> {
     Path(format!("{parent}/{alias}"))
 }
@@ -203,7 +204,7 @@ async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) 
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Reads `h` and `w`.
+/// Reads the terminal's height and width from the parameters `h` and `w`.
 pub(super) fn terminal_size(params: &Params) -> ApiResult<TerminalSize> {
     let read = |name: &str, what: &str| {
         let text = params.text(name);

@@ -1,4 +1,4 @@
-//! Images made of containers.
+//! Creates images from containers (`docker commit`).
 
 use crate::body::{BodyPath, Typed};
 use crate::caller::Permission::Write;
@@ -54,7 +54,8 @@ async fn commit(
     Ok((StatusCode::CREATED, Json(IdResponse { id: image.id.to_string() })).into_response())
 }
 
-/// The body is a container configuration. Fields that do not apply to an image are not merged.
+/// Merges the container configuration in `body` into the image's `settings`. Fields that do not
+/// apply to an image are skipped.
 fn merge(settings: &mut Settings, body: ContainerConfig, at: &BodyPath) -> ApiResult<()> {
     for (key, text) in
         [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)]

@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Resolves a name in its registry, for clients that pin it.
+/// Resolves an image name in its registry, for clients that pin the image to a digest.
 async fn distribution(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -182,7 +182,7 @@ async fn pull(api: &Api, image: &str, params: &Params, headers: &HeaderMap) -> A
     Ok(json_lines(api, stream::iter(first.map(Ok)).chain(lines)))
 }
 
-/// A repository without a tag stands for all of its tags.
+/// Returns the image names to pull. A repository name without a tag expands to all of its tags.
 async fn names_to_pull(
     api: &Api,
     name: String,
@@ -203,7 +203,7 @@ async fn names_to_pull(
     Ok(tags.iter().map(|tag| format!("{name}:{tag}")).collect())
 }
 
-/// Progress while the work goes on, then its result.
+/// Returns a stream that yields `progress` while `work` runs, followed by the result of `work`.
 fn with_result(
     progress: BoxStream<'static, Message>,
     work: impl Future<Output = Result<Vec<Message>, EngineError>> + Send + 'static,

@@ -36,7 +36,8 @@ fn blank_name() -> ApiError {
     ApiError::bad_request("image name cannot be blank")
 }
 
-/// Names of images contain slashes, so the verb behind the name is split off by hand.
+/// Dispatches a request for one image. Image names contain slashes, so the action at the end of the
+/// path is split off here rather than by the router.
 async fn by_name(
     State(api): State<Api>,
     method: Method,
@@ -68,7 +69,8 @@ async fn by_name(
         }
         (Method::GET, Some((name, "get"))) => save(&api, &[name], &params).await,
         (Method::GET, Some((_, "attestations"))) => Err(ApiError::not_implemented(
-            "attestations are not served here: use `save`, or ask the image's registry",
+            "this endpoint does not serve attestations: use `save`, or get them from the image's \
+             registry",
         )),
         (Method::POST, Some((name, "tag"))) => tag(&api, name, &params).await,
         (Method::POST, Some((name, "push"))) => {
@@ -133,7 +135,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(rows).into_response())
 }
 
-/// An image with a damaged manifest is still shown, so that it can be removed.
+/// Returns the image's descriptor and manifests. A damaged manifest yields `None` rather than an
+/// error, so that the image is still listed and can be removed.
 fn manifests(
     api: &Api,
     image: &Image,
@@ -177,7 +180,7 @@ fn is_intermediate(image: &Image, all: &[Image]) -> bool {
     is_nameless(image) && all.iter().any(|other| other.parent.as_ref() == Some(&image.id))
 }
 
-/// Bytes of the layers that another image has too.
+/// Returns the total size of the layers that the image shares with other images.
 pub(super) fn shared_bytes(image: &Image, all: &[Image]) -> u64 {
     let common = |other: &Image| {
         let pairs = image.layers.iter().zip(other.layers.iter());
@@ -189,7 +192,7 @@ pub(super) fn shared_bytes(image: &Image, all: &[Image]) -> u64 {
     all.iter().filter(|other| other.id != image.id).map(common).max().unwrap_or(0)
 }
 
-/// A pattern may match the short or the full name, with or without the tag.
+/// Whether `glob` matches an image name in its short or full form, with or without the tag.
 fn name_matches(glob: &Glob, name: &str, budget: &Budget) -> bool {
     Reference::parse(name).is_ok_and(|name| {
         [name.familiar(), name.familiar_name(), name.to_string(), name.repository()]
@@ -200,7 +203,7 @@ fn name_matches(glob: &Glob, name: &str, budget: &Budget) -> bool {
 
 async fn tag(api: &Api, name: &str, params: &Params) -> ApiResult {
     let Some(repo) = params.get("repo") else {
-        return Err(ApiError::bad_request("`repo` is required: the new name"));
+        return Err(ApiError::bad_request("`repo` is required: set it to the image's new name"));
     };
     api.engine()?.image_tag(name, &with_tag(repo, params)).await?;
     Ok(StatusCode::CREATED.into_response())

@@ -26,7 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Whose log is wanted.
+/// The service or task whose log is requested.
 struct LogOwner {
     subject: Subject,
     stack: Option<String>,
@@ -55,7 +55,8 @@ async fn service_logs(State(api): State<Api>, Path(id): Path<String>, params: Pa
         .await
 }
 
-/// If `origin` is set, the only task is the synthetic task list row of a replaced container.
+/// Returns the logs of `tasks`. If `origin` is set, `tasks` has one entry: the synthetic task that
+/// represents a replaced container in the task list.
 async fn logs(
     api: &Api,
     source: LogOwner,
@@ -103,7 +104,8 @@ async fn logs(
     Ok(streaming(api, output_type(format.tty), stream::select_all(streams)))
 }
 
-/// The lines of one node; a node that can't be reached gives one line that says so.
+/// Returns the log lines from one node. If the node is unreachable, returns a single line that
+/// reports the failure.
 fn node_logs(
     api: &Api,
     node_id: NodeId,

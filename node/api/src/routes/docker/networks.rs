@@ -78,7 +78,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(rows).into_response())
 }
 
-/// The networks of the cluster as far as the managers answer in time.
+/// Returns the cluster's networks, or none if the managers don't respond in time.
 async fn of_cluster(api: &Api) -> Vec<NetworkView> {
     if !api.lifecycle.local().control_available {
         return Vec::new();
@@ -98,7 +98,7 @@ async fn of_cluster(api: &Api) -> Vec<NetworkView> {
     }
 }
 
-/// The overlays that a worker knows.
+/// Returns the overlay networks in a worker's local state.
 fn on_worker(api: &Api) -> Vec<NetworkView> {
     let overlay = api
         .engine()
@@ -114,7 +114,7 @@ fn find_local(api: &Api, text: &str) -> ApiResult<Option<Arc<shoal_engine::Netwo
     Ok(engine.network_find(text)?)
 }
 
-/// The id of the cluster's network that a local one stands for.
+/// Returns the id of the cluster network of which this local network is an instance.
 fn cluster_id(network: &shoal_engine::Network) -> Option<&String> {
     network.labels.get(CLUSTER_NETWORK_LABEL)
 }
@@ -160,7 +160,8 @@ fn is_unused_here(info: &NetworkInfo) -> bool {
     !info.network.is_predefined() && info.containers.is_empty()
 }
 
-/// Listed views don't include a network's users, so each network is queried separately.
+/// Whether a cluster network is unused. The network is queried again, because list results don't
+/// include its services and endpoints.
 async fn is_unused(api: &Api, listed: &NetworkView) -> ApiResult<bool> {
     match ask(api, GetNetwork(listed.network.id)).await {
         Ok(view) => {
@@ -250,7 +251,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::NetworkCrea
                 }
                 if cluster_id(&request.network).is_some() {
                     let field = format!("Labels.{CLUSTER_NETWORK_LABEL}");
-                    return Err(ApiError::field(&field, "only the cluster sets it"));
+                    return Err(ApiError::field(&field, "this label is reserved for the cluster"));
                 }
                 engine.network_create(request).await?
             }
@@ -266,7 +267,7 @@ fn taken(name: &str) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, format!("network with name {name} already exists"))
 }
 
-/// Returns the id, and no warning.
+/// Creates a cluster network. Returns its id and an empty warning.
 async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, String)> {
     cluster::require_manager(api)?;
     let local = find_local(api, &spec.name)?;
@@ -333,7 +334,8 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
 
 fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
     match removal {
-        // Another client started using it, or removed it, in the meantime.
+        // Skip the network, because another client has started using it or removed it in the
+        // meantime.
         Err(err) if err.status().is_client_error() => Ok(false),
         other => other.map(|()| true),
     }
@@ -372,7 +374,8 @@ async fn disconnect(
     Typed(body, _): Typed<wire::NetworkDisconnect>,
 ) -> ApiResult {
     let mut names = match called(&api, &id).await {
-        // A stopped container may still name a network that is gone.
+        // A missing network is not an error here, because a stopped container may still refer to a
+        // network that was removed.
         Err(err) if err.status() == StatusCode::NOT_FOUND => Vec::new(),
         names => names?,
     };

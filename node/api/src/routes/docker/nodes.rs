@@ -1,4 +1,4 @@
-//! Machines of the cluster.
+//! Routes for the cluster's nodes.
 
 use crate::body::Typed;
 use crate::caller::Permission::{Read, Write};

@@ -60,7 +60,7 @@ async fn stats(State(api): State<Api>, Path(id): Path<String>, params: Params) -
     Ok(json_records(&api, JSON, stream::iter([Ok(line)]).chain(later).boxed()))
 }
 
-/// `None` if the container does not run.
+/// Samples a container's statistics. Returns `None` if the container is not running.
 async fn sample(api: &Api, id: &str) -> ApiResult<Option<ContainerStats>> {
     match api.engine()?.stats(id).await {
         Ok(sample) => Ok(Some(sample)),

@@ -31,7 +31,7 @@ use shoal_wire::docker::value::Updated;
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
 /// The most characters of a path in a warning.
 const PATH_CHARS_MAX: usize = 256;
-/// Digits of the id in the name of a service that the user has not named.
+/// The number of id digits in the generated name of a service that the user has not named.
 const GENERATED_NAME_DIGITS: usize = 12;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -87,7 +87,8 @@ pub(crate) async fn local_warnings(
         let closed =
             api.engine_unchecked().port_warnings(&ports, is_newly_routed).await.into_iter();
         warnings.extend(
-            closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
+            closed
+                .map(|text| format!("on this node (run `shoal net check` for all nodes), {text}")),
         );
     }
     warnings
@@ -105,8 +106,9 @@ pub(crate) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String
         let (volume, _) = spec.task.volume_around(path)?;
         let path = printable(path, PATH_CHARS_MAX);
         Some(format!(
-            "the image of `{}` declares a volume at `{path}`, inside volume `{volume}`. Its files go to an \
-             anonymous volume, which no backup, copy or move reaches: mount a volume at `{path}` itself",
+            "the image of `{}` declares a volume at `{path}`, inside volume `{volume}`. Its files \
+             go to an anonymous volume, which is not backed up, replicated or moved: mount a \
+             volume at `{path}` itself",
             spec.name
         ))
     };
@@ -176,8 +178,8 @@ pub(crate) async fn complete(api: &Api, mut spec: ServiceSpec) -> ApiResult<Serv
     Ok(spec)
 }
 
-/// `None` if this machine does not know the zone. The leader then keeps the rules that it has, or
-/// refuses the spec.
+/// Reads a time zone's rules. Returns `None` if this machine lacks the zone. The leader then keeps
+/// its stored rules, or refuses the spec.
 async fn read_zone(name: &str) -> Option<Zone> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "/_+-".contains(it);
     if !name.chars().all(is_plain) {
@@ -196,7 +198,8 @@ fn registry_auth(headers: &HeaderMap) -> ApiResult<Option<Redacted<String>>> {
     checked_registry_auth(header.to_str().unwrap_or("?"))
 }
 
-/// The value of `X-Registry-Auth` as a service keeps it; none if the credentials are empty.
+/// Validates the value of `X-Registry-Auth`, and returns it in the form that a service stores.
+/// Returns `None` if the credentials are empty.
 pub(crate) fn checked_registry_auth(header: &str) -> ApiResult<Option<Redacted<String>>> {
     if header.len() > REGISTRY_AUTH_BYTES_MAX {
         let text = format!("X-Registry-Auth has more than {REGISTRY_AUTH_BYTES_MAX} bytes");

@@ -166,8 +166,8 @@ async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(done(warnings))
 }
 
-/// Names the volumes on this machine's disk that its running tasks mount. The engine is asked,
-/// because a node may leave without any manager.
+/// Returns the names of the local volumes that this node's running tasks mount. This queries the
+/// engine, because a node may leave while no manager is reachable.
 async fn volumes_left_behind(api: &Api) -> Vec<String> {
     let running =
         api.engine_unchecked().list_shared(ListFilter::default()).await.unwrap_or_default();
@@ -177,8 +177,8 @@ async fn volumes_left_behind(api: &Api) -> Vec<String> {
     let names: BTreeSet<_> = named.map(|mount| &mount.name).collect();
     let warning = |name| {
         format!(
-            "volume `{name}` stays on this machine, and its tasks wait for it or fail over to an \
-             older copy: on a manager, `shoal svc explain` shows what to do"
+            "volume `{name}` stays on this machine; its tasks will wait for it or fail over to an \
+             older standby copy: run `shoal svc explain` on a manager to see what to do"
         )
     };
     names.into_iter().map(warning).collect()

@@ -39,7 +39,8 @@ async fn metrics(State(api): State<Api>) -> Response {
 }
 
 async fn ping(State(api): State<Api>) -> Response {
-    // Only an admin may use BuildKit's protocol.
+    // Advertise the classic builder (version 1) to non-admins, because only an admin may use the
+    // BuildKit protocol.
     let builder =
         if api.status.settings().classic_builder || !api.caller.is_admin() { "1" } else { "2" };
     let local = api.lifecycle.local();
@@ -130,9 +131,10 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
             }
             Ok(Err(err)) => out.swarm.error = err.message().into(),
             Err(_) => {
-                out.swarm.error = "the managers do not answer, so the quorum may be lost: \
-                    `shoal node ls` tells which are missing"
-                    .into();
+                out.swarm.error =
+                    "the managers do not respond, so the quorum may be lost: run `shoal node ls` \
+                     to see which are missing"
+                        .into();
             }
         }
     }
@@ -156,7 +158,7 @@ async fn info_for_team(api: &Api, version: ApiVersion) -> ApiResult<wire::Info> 
         Err(_) => None,
     };
     if let (Some(nodes), Some(id)) = (nodes, local.cluster_id) {
-        // Docker's client fails on an empty time.
+        // Use the Unix epoch as a placeholder, because Docker's client fails on an empty timestamp.
         let never = || crate::time::rfc3339(Timestamp(0));
         let (id, created_at, updated_at) = (id.to_string(), never(), never());
         swarm.cluster = Some(Swarm { id, created_at, updated_at, ..Swarm::default() });
@@ -196,12 +198,16 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     });
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
     let rotation = rotation.map(|names| {
-        format!("the rotation of the root certificate waits for {names}: start or remove them")
+        format!(
+            "the rotation of the root certificate is waiting for {names}: start or remove those \
+             nodes"
+        )
     });
     let full = level::names(&nodes, |node| node.disk_shortage().is_some());
     let full = full.map(|names| {
         format!(
-            "nodes that are nearly out of disk take no new tasks: {names}; free some space there"
+            "these nodes are nearly out of disk space and accept no new tasks: {names}; free some \
+             space on them"
         )
     });
     let is_unheard =
@@ -230,7 +236,7 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     }
 }
 
-/// Asks the registry that the body names whether it takes the body's credentials.
+/// Checks the credentials in the body against the registry that the body specifies.
 async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) -> ApiResult {
     let wire::AuthConfig { username, password, serveraddress: server, .. } = body;
     let identity = body.identitytoken;
@@ -255,7 +261,8 @@ async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) 
     }
 }
 
-/// The `host[:port]` for a client's server name; Docker's own registry has many names.
+/// Returns the registry's `host[:port]` for the server name that a client has sent. Docker Hub has
+/// several aliases.
 fn registry_host(server: &str) -> &str {
     registry_of_server(server).unwrap_or("docker.io")
 }

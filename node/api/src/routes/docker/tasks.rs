@@ -18,8 +18,8 @@ use shoal_wire::docker::task as wire;
 use shoal_wire::v1::one_off::WITH_ONE_OFFS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Docker's filter takes every task state, even those that are never desired. Its `accepted` is our
-/// `ready`.
+/// The values that the desired state filter accepts. Like Docker, it accepts every task state, even
+/// those that are never a desired state. Docker's `accepted` corresponds to Shoal's `ready`.
 const DESIRED_STATES: [&str; 14] = [
     "running",
     "shutdown",
@@ -103,7 +103,7 @@ fn written(row: &Row, networks: &BTreeMap<NetworkId, Network>) -> wire::Task {
     out
 }
 
-/// The networks of the cluster, if one of the tasks is in any.
+/// Returns the cluster's networks, or an empty map if none of the tasks is attached to a network.
 async fn networks_of(api: &Api, tasks: &[Task]) -> ApiResult<BTreeMap<NetworkId, Network>> {
     if tasks.iter().all(|task| task.endpoints.is_empty()) {
         return Ok(BTreeMap::new());

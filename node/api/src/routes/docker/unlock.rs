@@ -35,8 +35,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// A new key is activated after it was sent, and before the response ends. So a crash can never
-/// leave a manager locked with a key that nobody has seen.
+/// Returns the unlock key. A pending new key is activated after it has been sent, but before the
+/// response ends. So a crash can never leave a manager locked with a key that nobody has seen.
 async fn unlock_key(State(api): State<Api>) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
     let key = cluster.next_unlock_key.as_ref().or(cluster.unlock_key.as_ref());
@@ -46,9 +46,10 @@ async fn unlock_key(State(api): State<Api>) -> ApiResult {
         return Ok(Json(answer).into_response());
     };
     let rest = async move {
-        // Spawned, because a client may hang up once it has the key.
+        // Activate the key in a spawned task, so that activation continues if the client hangs up
+        // once it has the key.
         if let Err(err) = shoal_spawn::spawn(put_in_force(api, next)).await? {
-            tracing::error!(err = err.message(), "failed to put the new unlock key in force");
+            tracing::error!(err = err.message(), "failed to activate the new unlock key");
             return Err(io::Error::other(err.message().to_owned()));
         }
         Ok("\n".to_owned())

@@ -21,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![get("/system/df", ReadSensitive.admin(), disk_usage)]
 }
 
-/// Counts an object.
+/// Adds one object to the usage totals.
 fn add<T: Default>(usage: &mut Usage<T>, item: T, is_active: bool) {
     usage.items.push(item);
     usage.total_count += 1;
@@ -35,7 +35,8 @@ fn add_bytes<T: Default>(usage: &mut Usage<T>, bytes: u64, is_active: bool) {
     }
 }
 
-/// The list and the totals of one kind of object, as far as the request wants each.
+/// Splits the usage of one kind of object into its list and its totals. Each is `None` unless the
+/// request asks for it.
 fn split<T: Default>(mut usage: Usage<T>, params: &Params) -> (Option<Vec<T>>, Option<Usage<T>>) {
     let is_new = params.version.since(52);
     let list = (!(is_new && params.flag("verbose"))).then(|| std::mem::take(&mut usage.items));
@@ -76,7 +77,7 @@ async fn disk_usage(State(api): State<Api>, params: Params) -> ApiResult {
     Ok(Json(out).into_response())
 }
 
-/// A layer counts once, however many images have it.
+/// Returns the disk usage of images. A layer is counted once, however many images share it.
 fn images(api: &Api, containers: &[ContainerInfo], version: ApiVersion) -> Usage<ImageSummary> {
     let images = api.engine_unchecked().image_list();
     let users = |id: String| containers.iter().filter(|info| info.image_id == id).count();
@@ -150,7 +151,7 @@ async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
 /// The bytes of the container's own writes, and the total including its image.
 pub(super) async fn sizes(api: &Api, info: &ContainerInfo) -> ApiResult<(i64, i64)> {
     let own = tree_bytes(info.upper_dir.clone()).await?;
-    // A container may still exist after its image was removed.
+    // The image counts as 0 bytes if it is missing, because a container may outlive its image.
     let image = api.engine()?.image_inspect(&info.image_id).map_or(0, |image| image.size);
     Ok((own.cast_signed(), own.saturating_add(image).cast_signed()))
 }

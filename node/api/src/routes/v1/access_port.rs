@@ -76,14 +76,14 @@ async fn report(api: &Api) -> ApiResult<wire::PortReport> {
     Ok(wire::PortReport { settings: settings_out(api, &view), listeners, warnings })
 }
 
-/// Why browsers do not trust the port, if they don't.
+/// Returns a warning if browsers will not trust the port's certificate.
 async fn browser_warning(api: &Api, view: &PortView) -> ApiResult<Option<String>> {
     let name = match &view.name {
         _ if !view.is_open => return Ok(None),
         Some(name) => name.as_str(),
         None => {
-            let warning = "the port has no name, so browsers don't trust its certificate: give it \
-                one with `shoal access open --name NAME`";
+            let warning = "the access port has no host name, so browsers don't trust its \
+                 certificate: set one with `shoal access open --name NAME`";
             return Ok(Some(warning.to_owned()));
         }
     };
@@ -123,7 +123,7 @@ fn listener_out(
         Err(err) => (ListenerState::Unknown, Some(err.message), Vec::new()),
         Ok(PortCheck { listening, problem, firewall }) => {
             let is_behind = listening != question.expected;
-            let lag = is_behind.then(|| "it has not received the settings yet".to_owned());
+            let lag = is_behind.then(|| "the manager has not received the settings yet".to_owned());
             let error = problem.or(lag);
             let state = match (&error, listening) {
                 (Some(_), _) => ListenerState::Failing,

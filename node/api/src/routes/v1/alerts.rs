@@ -29,8 +29,8 @@ const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // An alert receiver's host name may be its only protection, so the list needs
-        // `ReadSensitive`.
+        // The list needs `ReadSensitive`, because an alert receiver may be protected only by its
+        // host name being secret.
         v1(&wire::RECEIVERS, ReadSensitive.admin(), receivers),
         v1(&wire::ADD_RECEIVER, Write.admin(), add_receiver),
         v1(&wire::REMOVE_RECEIVER, Write.admin(), remove_receiver),
@@ -106,13 +106,14 @@ fn receiver_in(new: wire::NewReceiver, key: [u8; KEY_BYTES]) -> ApiResult<Receiv
             if wait_seconds.is_some() || severity.is_some() || cluster.is_some() || quotes =>
         {
             return Err(ApiError::bad_request(
-                "a heartbeat carries no alerts: leave out `--wait`, `--severity`, `--cluster` and `--quotes`",
+                "a heartbeat receiver gets no alerts: leave out `--wait`, `--severity`, \
+                 `--cluster` and `--quotes`",
             ));
         }
         (ReceiverType::Heartbeat, seconds) => seconds.unwrap_or(INTERVAL_SECONDS),
         (_, None) => wait_seconds.unwrap_or(WAIT_SECONDS),
         (_, Some(_)) => {
-            let problem = "only a heartbeat has an interval: add `--type heartbeat`";
+            let problem = "only a heartbeat receiver has an interval: add `--type heartbeat`";
             return Err(ApiError::field("IntervalSeconds", problem));
         }
     };

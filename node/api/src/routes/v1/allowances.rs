@@ -1,4 +1,4 @@
-//! What admins allow stacks.
+//! Routes for the exceptions that admins grant to stacks.
 
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::ask;

@@ -41,7 +41,7 @@ use tokio::sync::mpsc;
 const QUERY_BYTES_MAX: usize = 4 << 10;
 /// The most pages that are read from one node. That is more than its journals can fill.
 const PAGES_MAX: usize = 4_000;
-/// How often a follower asks for new records.
+/// How often new records are polled for while the client follows the log.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(500);
 const WAITING_LINES_MAX: usize = 64;
 const KEY_BYTES: usize = 32;
@@ -171,7 +171,7 @@ async fn search(State(api): State<Api>, uri: Uri) -> ApiResult {
     let AuditQuery { since, until, tail, follow, user, stack, object, action, kind, outcome } =
         query(&uri)?;
     if tail > Some(TAIL_RECORDS_MAX) {
-        let reason = format!("it is above {TAIL_RECORDS_MAX}: leave it out to get all records");
+        let reason = format!("the maximum is {TAIL_RECORDS_MAX}: leave it out to get all records");
         return Err(ApiError::field("tail", reason));
     }
     let since = parse_time("since", &since.unwrap_or_default(), now())?;
@@ -220,12 +220,14 @@ enum Item {
 }
 
 impl Search {
-    /// `None` if the client is gone.
+    /// Sends the matching records, and then new ones if `follow` is true. Returns `None` if the
+    /// client has disconnected.
     async fn run(mut self, tail: Option<usize>, follow: bool) -> Option<()> {
         let begun = now();
         self.round(tail).await?;
         self.out.send(AuditLine::Synced).await.ok()?;
-        // A node that has not responded yet would otherwise send its entire history.
+        // With `tail`, follow only from the start of this request. A node that has not responded
+        // yet would otherwise send its entire history.
         let since =
             if tail.is_some() { self.query.since.max(Some(begun)) } else { self.query.since };
         while follow && self.query.until.is_none_or(|until| now() < until) {
@@ -311,7 +313,8 @@ fn items(
     stream::once(newest).flatten().boxed()
 }
 
-/// The items in the direction of the query, so [`Item::End`] comes first if that is backwards.
+/// Streams a node's records page by page, in the query's order. For a backwards query,
+/// [`Item::End`] therefore comes first.
 fn pages(nodes: Nodes, node: Option<NodeId>, query: Query) -> BoxStream<'static, Vec<Item>> {
     let next = move |query: Option<Query>| {
         let nodes = nodes.clone();

@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 /// The most nodes that one warning names.
 const NAMES_MAX: usize = 4;
 
-const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from. \
-     In the compatibility mode `swarm`, this applies even to `./data`. Use a named volume for \
-     data, a config for a file, and COPY in the Dockerfile for code. Or keep the service on the \
-     node that has the path, with a constraint or with `x-dialect: compose`";
+const WAY_OUT: &str = "The source of a bind mount is a path on the server, not on the machine that \
+     you deploy from. In the compatibility mode `swarm`, this applies even to `./data`. Use a \
+     named volume for data, a config for a file, and COPY in the Dockerfile for code. Or keep the \
+     service on the node that has the path, with a constraint or with `x-dialect: compose`";
 
-/// One warning for each bind whose source a node lacks. A node that does not answer gives none.
+/// Returns one warning for each bind mount whose source is missing on a node. A node that does not
+/// respond causes no warning.
 pub(super) async fn warnings(api: &Api, binds: &[NeededBind]) -> Vec<String> {
     let mut wanted = BTreeMap::<NodeId, Vec<String>>::new();
     for bind in binds {

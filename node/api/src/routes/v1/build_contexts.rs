@@ -13,7 +13,8 @@ use shoal_wire::v1::image::{BuildQuery, KEPT_CONTEXT};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // Fingerprints can confirm a guess about the files, so reading them needs `Write`.
+        // Reading the cached context needs `Write`, because its fingerprints could confirm a guess
+        // at the files' content.
         v1_raw(&KEPT_CONTEXT, Write.deployer(), kept_context),
     ]
 }

@@ -1,5 +1,5 @@
-//! Builds in a cluster of several architectures: the plan, and the image that is made of the
-//! platforms' results.
+//! Builds in a cluster with several architectures: planning them, and combining the per-platform
+//! results into one image.
 
 use crate::caller::Permission::Write;
 use crate::cluster::{ask, require_manager};
@@ -24,7 +24,8 @@ use shoal_wire::docker::task_spec as docker;
 use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
 use shoal_wire::v1::image::BuildQuery;
 
-/// The name under which a platform from another node is listed until it is part of the whole image.
+/// The temporary name of a single-platform image that was fetched from another node, until it is
+/// combined into the multi-platform image.
 const PART_NAME: &str = "shoal-build-part";
 const HOLDER: &str = "a build";
 

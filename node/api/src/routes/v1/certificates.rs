@@ -21,16 +21,17 @@ use std::time::{Duration, SystemTime};
 
 const DNS_PORT: u16 = 53;
 const DNS_WAIT_SECONDS: u64 = 60;
-const ONE_PROVIDER: &str = "DNS: give one provider: `--dns-cloudflare` or `--dns-hetzner` (only these have \
-    `--dns-api`), a server with its key (`--dns-server`, `--dns-key`), or a hook (`--dns-hook`)";
+const ONE_PROVIDER: &str = "DNS: specify exactly one provider: `--dns-cloudflare` or \
+     `--dns-hetzner` (only these accept `--dns-api`), a server with its key (`--dns-server`, \
+     `--dns-key`), or a hook (`--dns-hook`)";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::LIST, Read.viewer(), list),
         v1(&wire::RENEW, Write.admin(), renew),
         v1(&wire::ROTATE, Write.admin(), rotate),
-        // The URL of a hook or an ACME directory may be its only protection, so the settings are
-        // treated as secret.
+        // The settings are treated as secret, because a hook or an ACME directory may be protected
+        // only by its URL being secret.
         v1(&wire::SETTINGS, ReadSensitive.admin(), settings).secret(),
         v1(&wire::SET_SETTINGS, Write.admin(), set_settings),
         v1(&wire::LOCAL_ROOT, Read.viewer(), local_root),
@@ -155,7 +156,7 @@ fn dns_in(dns: wire::DnsSettings) -> ApiResult<DnsSettings> {
     Ok(DnsSettings { provider, wait, is_for_all: dns.all })
 }
 
-/// A DNS server without a port listens on the usual one.
+/// Appends the default DNS port to a server address that has no port.
 fn with_port(server: String) -> String {
     match server.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => SocketAddr::new(address, DNS_PORT).to_string(),

@@ -105,7 +105,8 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
         (OperationKind::Conversion, _) => {
             return Err(ApiError::field(
                 "Kind",
-                "a volume is converted by enabling standby copies",
+                "a conversion can't be requested directly: enable standby copies to convert the \
+                 volume",
             ));
         }
         (OperationKind::Adoption, _) => {
@@ -161,7 +162,8 @@ async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
 async fn set_aside(api: Api, _: V1) -> ApiResult<Vec<wire::SetAsideData>> {
     let mut all =
         volume::write_set_aside(&cluster::volumes(&api).await?, &cluster::nodes(&api).await?);
-    // Data that belongs to no known volume belongs to no stack.
+    // Data that belongs to no known volume has no stack, so it is shown only to callers who may see
+    // objects outside of stacks.
     all.retain(|data| data.volume.is_some() || api.caller.access.sees(None));
     Ok(all)
 }
@@ -196,7 +198,10 @@ async fn read_backup(
 ) -> ApiResult<(Repository, BackupChoice)> {
     let wire::BackupSource { from, secret, volume, snapshot } = backup;
     if snapshot.is_empty() {
-        return Err(ApiError::field("Backup.Snapshot", "choose one from `GET /backups`"));
+        return Err(ApiError::field(
+            "Backup.Snapshot",
+            "a snapshot is required: choose one from `GET /backups`",
+        ));
     }
     let repository = repositories::named(api, from, secret, Some(&volume)).await?;
     let choice = BackupChoice { volume, volume_id: None, snapshot: Some(snapshot), at: None };
@@ -205,7 +210,8 @@ async fn read_backup(
 
 pub(super) fn operation_id(text: &str) -> ApiResult<OperationId> {
     if text.is_empty() {
-        let way_out = "it is required: send 25 random digits of base 36, beginning with a digit";
+        let way_out =
+            "an id is required: send 25 random base-36 characters, beginning with a decimal digit";
         return Err(ApiError::field("ID", way_out));
     }
     text.parse().map_err(|err| ApiError::field("ID", err))
@@ -241,7 +247,8 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
         (Some(_), false) => Err(ApiError::bad_request(format!(
             "several nodes have a volume `{name}`: use one of {all}, or its id"
         ))),
-        // Not 404: a client takes that to mean that the name is free.
+        // Respond with 400 rather than 404, because a client would take 404 to mean that the name
+        // is free.
         (None, _) => Err(ApiError::bad_request(format!("there is no volume `{text}`, only {all}"))),
     }
 }
@@ -261,15 +268,15 @@ async fn unknown(api: &Api, name: &str, visible: &[Volume]) -> ApiError {
     };
     let message = if is_local {
         format!(
-            "volume `{name}` is only a local volume of this node: make it the cluster's with \
+            "volume `{name}` is only a local volume of this node: add it to the cluster with \
              `shoal volume adopt {name} --node THIS-NODE`"
         )
     } else if let Some(meant) = meant {
         format!("the cluster has no volume `{name}`; did you mean `{}`?", meant.name)
     } else {
         format!(
-            "the cluster has no volume `{name}`: it knows a volume once a task has used it; see \
-             `shoal volume ls --cluster`"
+            "the cluster has no volume `{name}`: a volume is registered only after a task has \
+             used it; see `shoal volume ls --cluster`"
         )
     };
     ApiError::new(StatusCode::NOT_FOUND, message)

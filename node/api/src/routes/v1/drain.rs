@@ -5,7 +5,7 @@ use shoal_model::{Node, Task, TaskState, Timestamp};
 use shoal_wire::v1::review::DrainProgress;
 use std::collections::BTreeSet;
 
-/// The progress as far as the tasks of `node` show it.
+/// Computes the drain's progress from the tasks of `node` alone, without their replacements.
 pub(super) fn of_node(node: &Node, tasks: &[Task], now: Timestamp) -> DrainProgress {
     let drain = node.drain();
     let left = drain.map(|drain| drain.timeout.saturating_sub(now.since(drain.began_at)));

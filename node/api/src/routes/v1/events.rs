@@ -35,7 +35,7 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
     let EventsQuery { since, until, tail, follow, service, stack, node, filters, important } =
         query(&uri)?;
     if tail > Some(TAIL_EVENTS_MAX) {
-        let reason = format!("it is above {TAIL_EVENTS_MAX}: leave it out to get all events");
+        let reason = format!("the maximum is {TAIL_EVENTS_MAX}: leave it out to get all events");
         return Err(ApiError::field("tail", reason));
     }
     let filters = Params::of(vec![("filters", filters.unwrap_or_default())]);
@@ -61,7 +61,8 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
     Ok(v1_lines(&api, Gathering::start(api.clone(), query)))
 }
 
-/// The id of a node, also of one that was removed. `None` for this daemon outside of a cluster.
+/// Resolves a node's name or id. The full id of a removed node is accepted too. Returns `None` for
+/// this daemon if it is not in a cluster.
 fn find_node(api: &Api, text: &str) -> ApiResult<Option<NodeId>> {
     let peers = peers::all(api);
     let named =

@@ -20,7 +20,8 @@ use shoal_wire::v1::from_docker::{
 };
 use std::collections::BTreeSet;
 
-/// The mounts of new volumes that one request may have the nodes look for.
+/// The maximum number of new volume mounts for which one request may have the nodes search for
+/// existing data.
 const MOUNTS_MAX: usize = 2_000;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -50,7 +51,10 @@ async fn existing_data(api: Api, call: V1<(), WantedVolumes>) -> ApiResult<Exist
             .retain(|mount| !view.service.spec.task.named_volumes().any(|name| name == mount.name));
     }
     if mounts.len() > MOUNTS_MAX {
-        return Err(ApiError::field("Mounts", format!("at most {MOUNTS_MAX} may be new")));
+        return Err(ApiError::field(
+            "Mounts",
+            format!("at most {MOUNTS_MAX} mounts may refer to volumes that no service uses yet"),
+        ));
     }
     let mut all = ExistingData::default();
     if mounts.is_empty() {

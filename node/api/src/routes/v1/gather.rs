@@ -26,19 +26,20 @@ const PAST_WAIT_PER_EVENT: Duration = Duration::from_millis(1);
 /// The most frames of past events that are read from one node. That is more than its files can
 /// hold.
 const PAST_FRAMES_MAX: usize = 400_000;
-/// How often a follower opens calls to nodes that are new or whose call has failed.
+/// While events are followed, how often calls are opened to new nodes and to nodes whose call has
+/// failed.
 const CALL_PERIOD: Duration = Duration::from_secs(2);
 /// How many recent events from Raft entries are remembered for deduplication. Every manager reports
 /// the same events.
 const SEEN_EVENTS_MAX: usize = 16_384;
 const WAITING_LINES_MAX: usize = 64;
 
-/// A frame of a node, or the error that ends its answer.
+/// A response frame from a node, or the error that ended the node's response.
 type Report = (Arc<Peer>, Result<Frame, RpcError>);
 /// A node's frame or error while its events are followed. `None` is the end of its call.
 type Followed = (Arc<Peer>, Option<Result<Frame, RpcError>>);
 
-/// One query.
+/// The state of one cluster-wide event query.
 pub(super) struct Gathering {
     api: Api,
     query: Query,
@@ -51,7 +52,7 @@ pub(super) struct Gathering {
 
 #[derive(Default)]
 struct Call {
-    /// The serial up to which the node's events have come.
+    /// The serial up to which the node's events have been received.
     after: Option<Timestamp>,
     is_open: bool,
     /// Whether the node's failure to answer was reported. It is not reported again until the node
@@ -60,7 +61,8 @@ struct Call {
 }
 
 impl Gathering {
-    /// The lines of the answer. Dropping them ends all calls.
+    /// Starts the query, and returns the stream of response lines. Dropping the stream ends all
+    /// calls to nodes.
     pub(super) fn start(api: Api, query: Query) -> BoxStream<'static, EventLine> {
         let (out, lines) = mpsc::channel(WAITING_LINES_MAX);
         let peers = peers::all(&api);
@@ -69,7 +71,8 @@ impl Gathering {
         let task = AbortOnDropHandle::new(if gathering.api.caller.is_admin() {
             shoal_spawn::spawn(gathering.run())
         } else {
-            // Many searches of the past would otherwise occupy all threads of the runtime.
+            // Run a non-admin's query on blocking threads. Many concurrent searches of past events
+            // would otherwise occupy all threads of the runtime.
             shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(gathering.run())))
         });
         let next = |(mut lines, task): (mpsc::Receiver<_>, _)| async move {
@@ -78,7 +81,8 @@ impl Gathering {
         stream::unfold((lines, task), next).boxed()
     }
 
-    /// `None` if the client is gone.
+    /// Sends the past events, and then new ones if the query follows. Returns `None` if the client
+    /// has disconnected.
     async fn run(mut self) -> Option<()> {
         let begun = now();
         self.past().await?;
@@ -119,7 +123,8 @@ impl Gathering {
         Some(())
     }
 
-    /// A node that has not answered before is asked for what has happened since `begun`.
+    /// Streams new events from all nodes. A node that has not responded before is asked for its
+    /// events since `begun`.
     async fn follow(&mut self, begun: Timestamp) -> Option<()> {
         self.is_following = true;
         let mut answers = SelectAll::new();

@@ -1,5 +1,5 @@
-//! Users, tokens, their grants and their logins. Secrets are made here, and only their digests go
-//! to the managers.
+//! Routes for users and tokens, and their grants and logins. Secrets are generated here, and only
+//! their digests are sent to the managers.
 
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{ask, ask_for_stranger};
@@ -26,8 +26,8 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long an answer waits until this manager's copy of the store has the credential that the
-/// leader has written.
+/// The maximum time for which a response waits for a new credential to be replicated from the
+/// leader to this manager's store.
 const ARRIVAL_MAX: Duration = Duration::from_secs(2);
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(5);
 
@@ -89,7 +89,10 @@ async fn invite(api: Api, call: V1<(), wire::NewInvitation>) -> ApiResult<wire::
     let view = match (grants.is_empty(), expires_seconds) {
         (true, None) => ask(&api, InviteAgain { name, invitation }).await?,
         (true, Some(_)) => {
-            return Err(ApiError::field("ExpiresSeconds", "only a new user can get an expiry"));
+            return Err(ApiError::field(
+                "ExpiresSeconds",
+                "an expiry can only be set for a new user",
+            ));
         }
         (false, _) => {
             let new = new_identity(name, IdentityKind::Person, &grants, expires_seconds)?;
@@ -213,7 +216,7 @@ async fn redeem_link(api: Api, call: V1<(), wire::LinkCode>) -> ApiResult<wire::
     })
 }
 
-/// Tells the audit log who has logged in.
+/// Records in the audit log which identity has logged in.
 pub(super) fn note_login(api: &Api, view: &IdentityView, id: CredentialId) {
     let credential = view.credentials.iter().find(|found| found.id == id);
     api.audit.logged_in(

@@ -76,8 +76,8 @@ async fn put_floating(api: Api, call: V1<(), wire::FloatingSpec>) -> ApiResult<(
         (wire::FloatingMover::Hook, None, Some(url), secret) => Mover::Hook { url, secret },
         _ => {
             return Err(ApiError::bad_request(
-                "the mover `link` takes only `Interface`; `hetzner` needs `Secret`, `hook` needs `URL`, \
-                 and neither takes `Interface`",
+                "the mover `link` accepts only `Interface`; `hetzner` requires `Secret`, `hook` \
+                 requires `URL`, and neither accepts `Interface`",
             ));
         }
     };
@@ -135,9 +135,10 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
     };
     match (member.fault, node.progress, node.departure) {
         (Some(Fault::NodeDown), ..) => "the node is down".to_owned(),
-        (Some(Fault::Unreachable), ..) => "the leader does not reach it".to_owned(),
+        (Some(Fault::Unreachable), ..) => "the leader can't reach it".to_owned(),
         (Some(Fault::ProxyDown), ..) => {
-            "its proxy hangs or can't start; `shoal status` says why if that lasts".to_owned()
+            "its proxy hangs or can't start; if this persists, see `shoal status` for the cause"
+                .to_owned()
         }
         (_, Some(LeaveProgress::Waiting { awaited, .. }), _) => format!("waiting for {awaited}"),
         (_, Some(LeaveProgress::TimedOut(awaited)), _) => format!("gave up waiting for {awaited}"),
@@ -145,15 +146,21 @@ fn reason(node: &IngressNodeView, now: Timestamp) -> String {
             "no healthier node can take over its traffic".to_owned()
         }
         (_, _, Some(departure)) => {
-            format!("it returns after a restart, or in {} s", departure.until.since(now).as_secs())
+            format!(
+                "it returns to service when its daemon restarts, or in {} s",
+                departure.until.since(now).as_secs()
+            )
         }
         _ if member.standing == IngressNodeState::Blocked => {
             "a firewall blocks clients, or it can't reach the tasks: see `shoal status`".to_owned()
         }
         _ if member.standing == IngressNodeState::Recovering => {
-            format!("it must serve for another {} s", member.steady_at.since(now).as_secs() + 1)
+            format!(
+                "it is recovering, and must keep serving for another {} s",
+                member.steady_at.since(now).as_secs() + 1
+            )
         }
-        _ if member.is_balanced => "a load balancer checks it".to_owned(),
+        _ if member.is_balanced => "a load balancer checks its health".to_owned(),
         _ => String::new(),
     }
 }

@@ -1,5 +1,5 @@
-//! The logs of a stack, a service or a task as typed lines, with those of containers that were
-//! removed.
+//! Returns the logs of a stack, a service or a task as structured lines, including the logs of
+//! removed containers.
 
 use super::peers::{self, Peer};
 use crate::caller::Permission::ReadSensitive;
@@ -46,7 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Whose lines are wanted.
+/// The services and tasks whose log lines are requested.
 struct Sources {
     /// The services' names.
     services: BTreeMap<ServiceId, String>,

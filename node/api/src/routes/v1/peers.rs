@@ -64,7 +64,7 @@ pub(super) fn within<T: Send + 'static>(
         let (mut answer, left) = state?;
         let begun = Instant::now();
         let item = timeout(left, answer.next()).await;
-        let item = item.unwrap_or_else(|_| Some(Err(no_answer("it answers too slowly"))))?;
+        let item = item.unwrap_or_else(|_| Some(Err(no_answer("it responds too slowly"))))?;
         let left = most.min(left.saturating_sub(begun.elapsed()) + per_item);
         let rest = item.is_ok().then_some((answer, left));
         Some((item, rest))

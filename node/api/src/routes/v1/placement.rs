@@ -160,7 +160,8 @@ fn bounded<'a>(field: &str, names: &'a [String]) -> ApiResult<&'a [String]> {
     (names.len() <= NAMES_MAX).then_some(names).ok_or_else(refusal)
 }
 
-/// No spec changes in these plans, so they need no names of networks.
+/// Converts plans to their API form, sorted by name. These plans change no spec, so network names
+/// are not needed.
 fn write_plans(plans: Vec<ServicePlan>) -> Vec<plan::ServicePlan> {
     let mut all: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &[])).collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));

@@ -1,4 +1,4 @@
-//! The upload of a project's files.
+//! The route that uploads a project's files for bind mounts.
 
 use crate::caller::Permission::Write;
 use crate::convert::image_in::body_reader;

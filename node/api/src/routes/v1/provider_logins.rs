@@ -32,12 +32,13 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// Where a provider sends a browser back to. It never depends on the request.
+/// Returns the URL to which a provider redirects the browser after a login. It never depends on the
+/// request.
 pub(super) fn redirect_url(port: &PortView) -> Option<Url> {
     shoal_http::parse_url(&port.origin()?).ok()
 }
 
-/// The audience of the tokens of this cluster's jobs.
+/// Returns the audience claim that a CI job's token must have to log in to this cluster.
 pub(super) fn audience(port: &PortView) -> String {
     login_text::audience(&hex::encode(port.pin()))
 }
@@ -142,7 +143,8 @@ async fn begin(api: &Api, choice: wire::LoginChoice) -> ApiResult<(Arc<Issuer>, 
     }))
 }
 
-/// The provider and the secret of a login that was begun on any manager.
+/// Resumes a login that was started on any manager. Returns its provider and the secret of its
+/// login flow.
 async fn resume(api: &Api, text: &str) -> ApiResult<(Arc<Issuer>, Flow)> {
     let flow: Flow = text.parse().map_err(|err: LoginError| refusal(err.to_string()))?;
     let providers = ask_for_stranger(api, GetLoginProviders).await?;

@@ -62,11 +62,12 @@ async fn add_provider(api: Api, call: V1<(), wire::NewProvider>) -> ApiResult<wi
         (!port.is_open, "nobody can log in until you run `shoal access open`"),
         (
             is_for_people && !abilities.has_device_flow,
-            "it has no device flow, so only browsers can log in",
+            "the provider does not support the device flow, so users can log in only with a \
+             browser",
         ),
         (
             is_for_people && !abilities.has_browser_flow,
-            "it has only the device flow, so no browser can log in",
+            "the provider supports only the device flow, so users can't log in with a browser",
         ),
     ];
     Ok(wire::AddedProvider {
@@ -135,7 +136,8 @@ fn provider_in(new: wire::NewProvider) -> ApiResult<ProviderSpec> {
         }
         (None, None) => {
             return Err(ApiError::bad_request(
-                "a provider for people needs `--client-id`, and one for jobs needs `--type`",
+                "set `--client-id` for a provider that logs in users, or `--type` for one that \
+                 logs in CI jobs",
             ));
         }
         (Some(_), _) => {
@@ -155,7 +157,7 @@ fn authorities_in(pem: &str) -> ApiResult<Vec<Vec<u8>>> {
         .map(|certificate| Some(certificate.ok()?.to_vec()))
         .collect();
     let all = all.filter(|all| !all.is_empty());
-    all.ok_or_else(|| ApiError::field("CA", "expected certificates as PEM"))
+    all.ok_or_else(|| ApiError::field("CA", "expected certificates in PEM format"))
 }
 
 const fn type_out(purpose: &Purpose) -> ProviderType {

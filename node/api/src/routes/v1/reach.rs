@@ -65,7 +65,8 @@ async fn tunnel(
     let purpose = purpose_of(&api, &request)?.filter(|_| port.is_none());
     let (task, container_id) = find(&api, &name).await?;
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
-    // A 0.1.0 node can't restrict a tunnel to its purpose.
+    // Drop the purpose for a node that runs 0.1.0, because such a node can't restrict a tunnel to a
+    // purpose.
     let purpose = purpose.filter(|_| level::of_node(&node) >= level::V0_2);
     note_tunnel(&api, &task, port, purpose);
     if !api.caller.is_admin() {
@@ -75,7 +76,8 @@ async fn tunnel(
     if matches!(purpose, Some(Purpose::Exec)) && task.of_job && task.status.state.is_terminal() {
         let job = &task.service_name;
         let text = format!(
-            "job `{job}` is not running now: `shoal svc run {job} COMMAND` runs a command in a new task"
+            "job `{job}` is not running now: use `shoal svc run {job} COMMAND` to run a command \
+             in a new task"
         );
         return Err(ApiError::new(StatusCode::CONFLICT, text));
     }
@@ -105,8 +107,9 @@ fn require_confining(node: &Node) -> ApiResult<()> {
         return Ok(());
     }
     let name = node.display_name();
-    let text =
-        format!("node `{name}` is too old to let anybody but an admin into a task: upgrade it");
+    let text = format!(
+        "node `{name}` runs a version of Shoal that lets only admins access tasks: upgrade it"
+    );
     Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
@@ -134,7 +137,7 @@ fn note_tunnel(api: &Api, task: &Task, port: Option<NonZeroU16>, purpose: Option
     }
 }
 
-/// The connection becomes a tunnel to the builder of a node.
+/// Upgrades the connection to a tunnel to a node's builder.
 async fn builder_tunnel(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -157,7 +160,7 @@ async fn builder_tunnel(
     }
     if node.description.as_ref().is_none_or(|known| known.feature_level_max < level::V0_2) {
         return Err(ApiError::bad_request(format!(
-            "node `{name}` is too old to build for others: upgrade it"
+            "node `{name}` runs a version of Shoal that is too old for remote builds: upgrade it"
         )));
     }
     let request =
@@ -259,8 +262,8 @@ async fn pass(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut (dyn AsyncWrit
     drop(to.shutdown().await);
 }
 
-/// The task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id stands for, and its
-/// container.
+/// Finds the task and container that `text` refers to: `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or
+/// a task id.
 async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
     let candidates = candidates(api, text).await?.into_iter();
     let started = candidates.filter_map(|task| {

@@ -1,4 +1,5 @@
-//! Backups of the cluster's state in a file, and what a surviving manager would keep.
+//! Routes for file backups of the cluster's state, and for previewing the state that a surviving
+//! manager would keep in a recovery.
 
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::require_manager;

@@ -77,7 +77,7 @@ async fn remove(api: Api, call: V1<ImageQuery>) -> ApiResult<image::Deleted> {
 fn failure(action: &str, err: &RegistryError) -> ApiError {
     let (status, reason) = match err {
         RegistryError::UnknownImage { .. } => {
-            (StatusCode::NOT_FOUND, "the registry does not know it".to_owned())
+            (StatusCode::NOT_FOUND, "not found in the registry".to_owned())
         }
         RegistryError::Denied { message, .. } => (
             StatusCode::FORBIDDEN,

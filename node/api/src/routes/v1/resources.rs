@@ -1,4 +1,5 @@
-//! The histories of usage and of requests, and the disk of any node.
+//! Routes for the history of resource usage and of proxy traffic, and for the disk usage of any
+//! node.
 //!
 //! A manager looks the nodes up in its own copy of the store, which needs no quorum. That matters
 //! because a full disk may be the reason why there is no quorum.
@@ -25,7 +26,8 @@ use shoal_wire::v1::usage_history::{USAGE_HISTORY, UsageGap, UsageHistory, Usage
 
 const SPAN_DEFAULT_S: u32 = 3_600;
 const POINTS_DEFAULT: u32 = 120;
-/// A span ends this long before now, so that every node has written its sample for the last step.
+/// A queried time span ends this many seconds before the current time, so that every node has
+/// written its sample for the last step.
 const SETTLE_S: u64 = 1;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -84,7 +86,8 @@ async fn confined(api: &Api, select: Select) -> ApiResult<Select> {
     })
 }
 
-/// Every node is asked, because any may have been an ingress node earlier in the day.
+/// Returns the traffic history of routes. Every node is queried, because any of them may have been
+/// an ingress node during the past day.
 async fn traffic(api: Api, call: V1<TrafficQuery>) -> ApiResult<RouteTraffic> {
     let TrafficQuery { route, service, seconds, until, points } = call.query;
     let key = route.as_deref().map(str::parse::<RouteKey>).transpose();
@@ -146,7 +149,7 @@ fn read_query(asked: &UsageQuery) -> ApiResult<ReadUsageHistory> {
     Ok(ReadUsageHistory { query: Query { select, span }, seconds })
 }
 
-/// The length of a span and the number of its steps, with their defaults.
+/// Returns the length of the requested time span and its number of steps, with defaults applied.
 fn read_span(seconds: Option<u32>, points: Option<u32>) -> ApiResult<(u32, u32)> {
     let seconds = seconds.unwrap_or(SPAN_DEFAULT_S);
     let points = points.unwrap_or(POINTS_DEFAULT);

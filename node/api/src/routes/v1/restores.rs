@@ -31,8 +31,8 @@ use shoal_wire::v1::{ErrorCode as Code, volume};
 use std::collections::BTreeSet;
 use std::io;
 
-/// The most rounds of asking the leader for one restore. It wants the list of the named volume's
-/// backups first, and then the lists for that volume's group.
+/// The maximum number of requests to the leader for one restore. The leader first needs the list of
+/// the named volume's backups, and then the lists for that volume's group.
 const ROUNDS_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4_096;
 
@@ -63,7 +63,7 @@ async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Re
                 "it can't be combined with `Snapshot`, `As` or `Only`",
             ));
         }
-        _ => return Err(ApiError::field("Volume", "give either a volume or `All`")),
+        _ => return Err(ApiError::field("Volume", "specify either a volume or `All`")),
     };
     if let Some((_, Some(volume))) = &source {
         api.audit.object(&object(Some(&volume.name)), volume.stack());
@@ -177,10 +177,10 @@ fn location(from: Option<String>, source: Option<&Found>) -> ApiResult<String> {
     from.or(own).ok_or_else(|| {
         let lack = match source {
             Some((named, Some(_))) => {
-                format!("volume `{}` has no settings for backups", named.name)
+                format!("volume `{}` has no backup settings", named.name)
             }
             Some((named, None)) => format!("the cluster has no volume `{}`", named.name),
-            None => "no volume is named".to_owned(),
+            None => "no volume was specified".to_owned(),
         };
         ApiError::bad_request(format!("{lack}: name the repository with --from"))
     })
@@ -202,7 +202,7 @@ async fn decide(api: &Api, mut request: RestoreVolumes) -> ApiResult<(Vec<Decisi
         let lists: Vec<_> = stream::iter(reads).buffered(LISTS_AT_ONCE_MAX).try_collect().await?;
         request.lists.extend(lists);
     }
-    Err(ApiError::unavailable("the volumes keep changing: try again"))
+    Err(ApiError::unavailable("the volumes changed repeatedly during the request: try again"))
 }
 
 async fn read_list(api: &Api, key: ListKey, reader: Option<NodeId>) -> ApiResult<BackupList> {
@@ -338,7 +338,7 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
         other => {
             let error = other.as_ref().and_then(refusal);
             return Err(
-                error.unwrap_or_else(|| ApiError::internal("the leader has chosen no backup"))
+                error.unwrap_or_else(|| ApiError::internal("the leader did not select a backup"))
             );
         }
     };
@@ -366,7 +366,7 @@ fn file_body(first: Option<Vec<u8>>, parts: Call<ReadBackupFile>) -> Body {
     let Some(first) = first else { return Body::empty() };
     let rest = stream::try_unfold(parts, |mut parts| async move {
         let chunk = next_chunk(&mut parts).await.map_err(|err| {
-            tracing::warn!(err = err.message, "failed to read a file of a backup to its end");
+            tracing::warn!(err = err.message, "failed to read a whole file from a backup");
             io::Error::other(err.message)
         })?;
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, parts)))

@@ -94,7 +94,7 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
     }
     request.roll_back_to = body.roll_back_to;
     if request.roll_back_to.is_some() && request.roll_back.is_empty() {
-        return Err(at.error("RollBackTo", "name the service in `RollBack`"));
+        return Err(at.error("RollBackTo", "this field requires a service in `RollBack`"));
     }
     let plans = ask(&api, request).await?;
     at.warnings().extend(plans.iter().flat_map(|plan| plan.warnings.clone()).collect::<Vec<_>>());
@@ -183,7 +183,8 @@ async fn diff(api: Api, call: V1<wire::DiffQuery>) -> ApiResult<Vec<Change>> {
         let name = &service.spec.name;
         service.version_shown_as(number).ok_or_else(|| {
             ApiError::not_found(format!(
-                "service `{name}` has no version {number}: `shoal svc history {name}` lists those it keeps"
+                "service `{name}` has no version {number}: run `shoal svc history {name}` to list \
+                 the available versions"
             ))
         })
     };
@@ -205,7 +206,12 @@ async fn steer(api: Api, call: V1<wire::SteerQuery>) -> ApiResult<()> {
         (wire::SteerAction::Abort, None) => Steering::Abort,
         (wire::SteerAction::Promote, None) => Steering::Promote,
         (wire::SteerAction::Rollback, Some(number)) => Steering::RollBackTo(number),
-        _ => return Err(ApiError::field("to", "give it with the action `rollback`, and no other")),
+        _ => {
+            return Err(ApiError::field(
+                "to",
+                "required with the action `rollback`, and not allowed with other actions",
+            ));
+        }
     };
     let id = cluster::service(&api, &call.name).await?.service.id;
     if let Steering::RollBackTo(number) = steering {

@@ -34,7 +34,7 @@ use tokio::time::{Instant, timeout_at};
 const SPACING: Duration = Duration::from_millis(50);
 /// Not every change triggers a notification, so the stack is polled at least this often.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
-/// A line is repeated after this time, so that both ends notice a dead connection.
+/// The last line is resent after this much idle time, so that both ends notice a dead connection.
 const REPEAT_PERIOD: Duration = Duration::from_secs(1);
 /// How long to wait before asking for an explanation of a service's state. A service that converges
 /// sooner gets none.
@@ -78,13 +78,13 @@ struct Follower {
     api: Api,
     stack: String,
     changes: BoxStream<'static, ()>,
-    /// The deployment that `known` is about.
+    /// The id of the deployment to which `known` refers.
     deployment_id: Option<String>,
     /// The released services, by name.
     known: BTreeMap<String, Known>,
 }
 
-/// What the leader has said about one service in its present stage.
+/// The cached responses of the leader about one service in its current stage.
 struct Known {
     stage: Stage,
     explain_at: Instant,
@@ -170,7 +170,7 @@ async fn learn(
     if stage == Stage::Converged && known.notes.second_copy != Some(SecondCopy::Done) {
         known.notes.second_copy = Some(match second_copy_of(api, id).await {
             Ok(copy) => copy,
-            // The service is gone.
+            // The service was removed, so there is no image left to copy.
             Err(err) if err.status().is_client_error() => SecondCopy::Done,
             Err(_) => SecondCopy::Unknown,
         });

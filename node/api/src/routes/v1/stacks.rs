@@ -218,7 +218,9 @@ async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<w
 async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) -> ApiResult {
     let bytes = axum::body::to_bytes(body, wire::DEPLOY_BYTES_MAX).await.map_err(|err| {
         let most = wire::DEPLOY_BYTES_MAX;
-        ApiError::bad_request(format!("failed to read a stack of at most {most} bytes: {err}"))
+        ApiError::bad_request(format!(
+            "failed to read the stack (the limit is {most} bytes): {err}"
+        ))
     })?;
     let value = serde_json::from_slice(&bytes).map_err(|err| ApiError::field("body", err))?;
     drop(bytes);

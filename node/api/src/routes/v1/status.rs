@@ -18,7 +18,8 @@ use tokio::time::{sleep, timeout};
 /// The stream repeats the status at least this often, so that its counts stay current and both ends
 /// notice a dead connection.
 const REPEAT_PERIOD: Duration = Duration::from_secs(10);
-/// The least time between two lines. Each costs a pass over all tasks.
+/// The minimum interval between two lines of the stream, because computing each line scans all
+/// tasks.
 const SPACING: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Vec<Route> {

@@ -44,7 +44,8 @@ async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
         None => WatchStart::Snapshot,
     };
     let service_id = match service.filter(|text| !text.is_empty()) {
-        // An id is not looked up, so that a watch can resume after the service has been removed.
+        // When resuming a watch, use a service id without looking it up, because the service may
+        // have been removed.
         Some(text) => Some(match text.parse() {
             Ok(id) if since.is_some() => id,
             _ => cluster::service(&api, &text).await?.service.id,

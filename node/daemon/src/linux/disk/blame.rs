@@ -5,7 +5,7 @@ use shoal_model::cluster::node::DiskRemedy;
 use shoal_model::task::priority::Priority;
 use std::cmp::Reverse;
 
-/// The bytes or inodes that a container uses.
+/// The amount of disk space or inodes that a container uses.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Share {
     pub(super) held: u64,
@@ -38,12 +38,12 @@ pub(super) enum LastResort {
 /// A running container.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Suspect {
-    /// `None` for a plain container.
+    /// The container's priority, or `None` for a standalone container.
     pub(super) rank: Option<Priority>,
     pub(super) files: Share,
-    /// The part of `files` that is not unlinked, with only the growth that is proven. Unlinked
-    /// files are excluded because databases use them for sorting, and free them automatically when
-    /// a write fails.
+    /// The part of `files` that is not unlinked. Its growth includes only what is certain to be
+    /// new. Unlinked files are excluded because databases use them for sorting, and free them
+    /// automatically when a write fails.
     pub(super) layer: Share,
     pub(super) writer: LayerWriter,
     pub(super) log: Share,
@@ -81,7 +81,8 @@ impl Suspect {
     }
 }
 
-/// Whether a container is Shoal's own and has no data, so that it is stopped first.
+/// Returns whether a container with this priority is stopped first: it is managed by Shoal, and has
+/// no data.
 pub(super) fn may_stop(rank: Option<Priority>) -> bool {
     rank.is_some_and(|rank| rank < Priority::WithData)
 }
@@ -108,8 +109,8 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     found.retain(|(_, it)| it.share().growth >= most / 4);
     let held: u64 = found.iter().map(|(_, it)| it.share().held).sum();
     let growth: u64 = found.iter().map(|(_, it)| it.share().growth).sum();
-    // While free space is above the floor, the growing containers are left alone as long as they
-    // could repeat their combined growth without filling the disk.
+    // While free space is above the floor (the space reserved for data), the growing containers are
+    // left alone, provided that they could grow by the same amount again without filling the disk.
     let is_danger = level.free < level.floor || growth >= level.free;
     if !is_danger || held < level.floor / 4 {
         return Vec::new();
@@ -119,8 +120,8 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
 }
 
 /// Returns the one task with data among the [`fillers`] that has to be stopped, if any. Such a task
-/// may use up half of the floor first, unless it writes so fast that the node could then not stop
-/// it in time.
+/// may first use up half of the floor (the space reserved for data), unless it writes so fast that
+/// the node could then not stop it in time.
 pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<LastResort> {
     let limit = if is_fast { level.floor } else { level.floor / 2 };
     let found = fillers(suspects, level).into_iter();

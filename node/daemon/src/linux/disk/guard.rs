@@ -56,7 +56,8 @@ pub(super) struct Guard {
     path: PathBuf,
 }
 
-/// The amounts from which the growth of each [`Share`] of a container is counted.
+/// A container's earlier disk usage, against which the growth of each of its [`Share`]s is
+/// measured.
 #[derive(Clone, Copy)]
 struct Baseline {
     files: u64,
@@ -78,10 +79,10 @@ struct Measured {
 }
 
 impl Baseline {
-    /// Returns the baseline for the next measurement. If a container that fills the disk
-    /// `is_found`, the growth of the files and the log restarts from zero, because the old growth
-    /// would hide the next such container. The layer's growth keeps accumulating, because a task
-    /// with data is reported long before it is stopped.
+    /// Returns the baseline for the next measurement. `is_found` is whether a container that fills
+    /// the disk has been found. If so, the growth of the files and the log is reset to zero,
+    /// because the old growth would hide the next such container. The layer's growth keeps
+    /// accumulating, because a task with data is reported long before it is stopped.
     fn after(suspect: Suspect, alarm: Alarm, is_found: bool) -> Self {
         let Suspect { files, layer, log, writer, .. } = suspect;
         let is_suspected =
@@ -102,7 +103,7 @@ impl Guard {
         Self { engine, spread, named, path }
     }
 
-    /// Runs until it is dropped.
+    /// Monitors the disk and responds to alarms, until the future is dropped.
     pub(super) async fn run(self) {
         let (of_space, space) = watch::channel(None);
         let (of_inodes, inodes) = watch::channel(None);
@@ -131,10 +132,11 @@ impl Guard {
         }
     }
 
-    /// Runs concurrently with [`Self::respond`], which misses any container that starts filling the
-    /// disk after the measurement. If the disk is still filling fast, this freezes the containers
-    /// without data that have just started. Once half of the floor is used up, it freezes all
-    /// containers without data. Never returns.
+    /// Briefly freezes containers while the disk is filling fast. At first it freezes only
+    /// containers without data that have just started. Once half of the floor (the space reserved
+    /// for data) is used up, it freezes all containers without data. It runs concurrently with
+    /// [`Self::respond`], which misses any container that starts filling the disk after the
+    /// measurement. Never returns.
     async fn brake(&self, mut alarms: watch::Receiver<Option<Alarm>>) {
         let mut holds = JoinSet::new();
         while alarms.changed().await.is_ok() {
@@ -179,7 +181,7 @@ impl Guard {
         let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped)
             || last_resort(&suspects, level, alarm.is_fast).is_some();
         // Caches and old releases can be recreated, so they are removed before any container is
-        // stopped, provided that half of the floor is still free for data.
+        // stopped, provided that half of the floor (the space reserved for data) is still free.
         if stops && level.free >= level.floor / 2 {
             for one in &mut running {
                 if one.hold.is_none() && may_stop(one.suspect.rank) && one.suspect.is_growing(level)
@@ -237,7 +239,8 @@ impl Guard {
         };
         tokio::select! {
             stopped = timeout(HOLD_MAX, self.engine.stop_because(id, FILLED_DISK)) => {
-                tracing::debug!(container_id = %id, ?stopped, "a task with data was asked to stop");
+                tracing::debug!(container_id = %id, ?stopped, "requested the stop of a task with \
+                     data that was filling the disk");
             }
             () = space_is_spent => {}
         }
@@ -347,12 +350,13 @@ impl Guard {
             }
         };
         match failure {
-            Some(err) => tracing::warn!(container = info.name, err, "failed to free the disk"),
+            Some(err) => tracing::warn!(container = info.name, err, "failed to free disk space"),
             None => self.named.note(info, remedy),
         }
     }
 
-    /// Grants or denies the bulk writes that are waiting because free space has reached the floor.
+    /// Grants or denies the bulk writes that are waiting because free space has dropped to the
+    /// floor (the space reserved for data).
     async fn admit_writes(&self) {
         let (ask, mut waiting) = mpsc::channel(WAITING_WRITES_MAX);
         let path = self.path.clone();
@@ -368,7 +372,7 @@ impl Guard {
                 self.make_space().await;
             }
             if answer.try_send(!has_data || has_space()).is_err() {
-                tracing::debug!("a write did not wait for disk space");
+                tracing::debug!("a write stopped waiting for disk space");
             }
         }
     }
@@ -377,7 +381,7 @@ impl Guard {
         let spread = self.spread.clone();
         let cleaning = shoal_spawn::spawn(async move { spread.make_space().await });
         if timeout(CLEANING_WAIT_MAX, cleaning).await.is_err() {
-            tracing::debug!("the clean-up of the disk goes on in the background");
+            tracing::debug!("disk clean-up continues in the background");
         }
     }
 
@@ -415,7 +419,8 @@ impl Guard {
         levels.find(|level| level.kind == alarm.level.kind).unwrap_or(alarm.level)
     }
 
-    /// Returns whether the free amount is now less than `floors` times the floor.
+    /// Returns whether the free amount is currently less than `floors` times the floor (the amount
+    /// reserved for data).
     fn is_below(&self, alarm: Alarm, floors: u64) -> bool {
         self.level(alarm).free < floors * alarm.level.floor
     }
@@ -424,7 +429,8 @@ impl Guard {
 /// Polls the disk and sends the alarms for space and for inodes, until no receiver is left.
 fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
     if let Err(err) = priority::set(shoal_raft::Priority::Realtime) {
-        tracing::debug!(%err, "the disk monitor runs at normal priority");
+        tracing::debug!(%err, "failed to raise the disk monitor's priority; it runs at normal \
+             priority");
     }
     let (start, mut trends) = (Instant::now(), [Trend::default(), Trend::default()]);
     while !alarms.iter().all(watch::Sender::is_closed) {

@@ -53,13 +53,13 @@ impl Level {
     }
 
     /// Returns whether there is space for the daemon's own bulk writes. These writes stop slightly
-    /// above the floor, before any task has to be stopped.
+    /// above the floor (the space reserved for data), before any task has to be stopped.
     pub(super) const fn has_space_for_chores(self) -> bool {
         self.free >= self.floor + self.floor / 8
     }
 
     /// Returns the delay until the next reading, chosen so that even the fastest writer can't reach
-    /// the floor in that time.
+    /// the floor (the space reserved for data) in that time.
     pub(super) fn pause(self) -> Duration {
         let most_per_ms = match self.kind {
             _ if self.floor == 0 => return PAUSE_MAX,
@@ -71,7 +71,8 @@ impl Level {
     }
 }
 
-/// An alarm that the disk's free space is below its floor, or is about to be.
+/// An alarm that the disk's free space is below its floor (the space reserved for data), or is
+/// about to be.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Alarm {
     pub(super) level: Level,
@@ -79,7 +80,8 @@ pub(super) struct Alarm {
     pub(super) peak: u64,
     /// Whether the disk will be full within [`FAST`] at this rate.
     pub(super) is_fast: bool,
-    /// The time that it took to use up the last quarter of a floor, capped at [`LATELY`].
+    /// How long the free amount most recently took to drop by a quarter of the floor (the amount
+    /// reserved for data), capped at [`LATELY`].
     pub(super) last_fall: Duration,
     /// Identifies the current shortage. The number changes whenever the disk has had enough free
     /// space between two alarms.
@@ -156,7 +158,8 @@ mod tests {
         assert_eq!(alarms(&[70, 70, 70, 70], 20_000), [70, 70]);
     }
 
-    /// The readings that are alarms on a disk whose floor is 80.
+    /// Feeds `readings` of free space to a trend on a disk whose floor is 80, and returns the
+    /// readings that raise an alarm.
     fn alarms(readings: &[u64], period_ms: u64) -> Vec<u64> {
         let mut trend = Trend::default();
         let alarms = (0..).zip(readings).filter_map(|(number, free): (u64, &u64)| {

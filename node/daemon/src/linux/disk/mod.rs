@@ -72,12 +72,12 @@ impl DiskWatch {
         self.shortage.subscribe()
     }
 
-    /// The containers that have filled the disk lately.
+    /// Returns the containers that have recently filled the disk.
     pub(crate) fn fillers(&self) -> Vec<DiskFiller> {
         self.named.list()
     }
 
-    /// Runs until it is dropped.
+    /// Monitors the disk and cleans it up, until the future is dropped.
     pub(crate) async fn run(self, engine: EngineHandle, spread: Spread) {
         if self.min_free_percent > 0 {
             let guard = Guard::new(engine.clone(), spread.clone(), self.named.clone());
@@ -130,7 +130,8 @@ impl DiskWatch {
             let data_root = self.data_root.display();
             match now {
                 Some(shortage) => {
-                    tracing::warn!(%shortage, %data_root, "the disk is nearly full; this node takes no new tasks");
+                    tracing::warn!(%shortage, %data_root, "the disk is nearly full; this node \
+                         accepts no new tasks");
                 }
                 None => tracing::info!(%data_root, "the disk has free space again"),
             }
@@ -170,8 +171,8 @@ pub(crate) fn disk_shortage(
 }
 
 impl Usage {
-    /// A shortage ends only when twice the minimum is free, so that a disk near the limit does not
-    /// flap.
+    /// Returns whether the free amount is below the minimum. A shortage ends only when twice the
+    /// minimum is free, so that a disk near the limit does not flap.
     fn is_short(self, min_free_percent: u8, enough: u64, was_short: bool) -> bool {
         let share =
             (self.used.saturating_add(self.free) / 100).saturating_mul(min_free_percent.into());
@@ -190,7 +191,8 @@ mod tests {
             (951, 49, 5, false, true),
             (901, 99, 5, true, true),
             (900, 100, 5, true, false),
-            // A large disk with the amount that is always enough.
+            // A large disk is not short while it has the `enough` amount free, even though that is
+            // below the percentage.
             (1_000_000, 500, 5, false, false),
             (1_000_000, 499, 5, false, true),
             // Btrfs has no fixed number of inodes, and reports none.

@@ -32,7 +32,7 @@ pub(crate) async fn note_past_releases(journal: Journal, store: ImageStore) {
         if is_whole { store.note_past_releases(&images) } else { store.note_releases(&images) }
     };
     if let Ok(Err(err)) = shoal_spawn::spawn_blocking(note).await {
-        tracing::debug!(err = %chain(&err), "failed to note the images of past tasks");
+        tracing::debug!(err = %chain(&err), "failed to record the images of past tasks");
     }
 }
 

@@ -33,7 +33,8 @@ pub(super) struct RootedPath {
 }
 
 impl RootedPath {
-    /// `running` is from [`current`]. Blocks.
+    /// Opens the container's root directory and locates the path `asked` in it. `running` is the
+    /// root of a running container, as returned by [`current`]. This function blocks.
     pub(super) fn open(
         info: &ContainerInfo,
         running: Option<Root>,
@@ -74,14 +75,15 @@ pub(super) async fn current(
         if !matches!(tokio::time::timeout_at(deadline, snapshots.changed()).await, Ok(Ok(()))) {
             let name = &info.name;
             return Err(EngineError::conflict(format!(
-                "the first process of container `{name}` has ended: try again when the container has stopped"
+                "the main process of container `{name}` has exited: try again when the container \
+                 has stopped"
             )));
         }
     }
 }
 
-/// As in Docker, a trailing `/.` or `/` means the directory itself, following a symlink if
-/// necessary.
+/// Preserves a trailing `/.` or `/` of the requested path. As in Docker, such an ending means the
+/// directory itself, following a symlink if necessary.
 fn with_end(path: PathBuf, asked: &Path) -> PathBuf {
     let asked = asked.as_os_str().as_bytes();
     if asked.ends_with(b"/") || asked.ends_with(b"/.") { path.join(".") } else { path }

@@ -23,14 +23,15 @@ use std::{fs, io};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Leaves the container's own layer untouched, so the container may start meanwhile.
+    /// Read access. It leaves the container's writable layer untouched, so the container may start
+    /// meanwhile.
     Read,
-    /// The caller must hold the container's layer lock.
+    /// Write access. The caller must hold the container's layer lock.
     Write,
 }
 
 struct Bind<'a> {
-    /// `None`: a tmpfs.
+    /// The source path of the mount, or `None` for a tmpfs.
     source: Option<&'a Path>,
     target: &'a Path,
     writable: bool,
@@ -44,7 +45,8 @@ impl<'a> Bind<'a> {
     }
 }
 
-/// `lower` are the image's layers, top first. Blocks.
+/// Assembles the file tree of a stopped container and returns its root. `lower` lists the image's
+/// layers, top first. This function blocks.
 pub(super) fn root(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result<Root> {
     std::thread::scope(|scope| {
         let thread =
@@ -65,7 +67,7 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     if info.state.started_at.is_none()
         && let Err(err) = root.open_or_create(&working_dir, true)
     {
-        tracing::debug!(%err, "copying without the working directory");
+        tracing::debug!(%err, "failed to create the working directory; continuing the copy");
     }
     let mut sealed = Vec::new();
     for (index, bind) in binds(info, access)?.iter().enumerate() {
@@ -74,7 +76,11 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
             // For reading, a mount without a usable mount point is skipped. Such a container can't
             // start, so copying is the only way to rescue its files.
             Err(err) if access == Access::Read && has_no_mount_point(&err) => {
-                tracing::warn!(%err, path = %bind.target.display(), "copying without a broken mount");
+                tracing::warn!(
+                    %err,
+                    path = %bind.target.display(),
+                    "skipping a broken mount during the copy"
+                );
                 continue;
             }
             tree => tree.map_err(EngineError::disk("mount", bind.target))?,
@@ -94,8 +100,8 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     Ok(Root::from_fd(tree))
 }
 
-/// Enters a new namespace, covers `work` with a tmpfs for scratch directories, and mounts the
-/// layers in there.
+/// Enters a new mount namespace, mounts a tmpfs over `work` for scratch directories, and mounts the
+/// layers inside that tmpfs.
 fn mount_layers(
     mut lower: Vec<PathBuf>,
     upper: &Path,
@@ -185,7 +191,8 @@ fn mount_bind(root: &Root, bind: &Bind<'_>, spare: &Path) -> io::Result<OwnedFd>
     Ok(tree)
 }
 
-/// The mount point can't be created, or is a file where the source is a directory or the reverse.
+/// Returns whether the error means that the mount point can't be created, or that one of the mount
+/// point and the source is a file and the other a directory.
 fn has_no_mount_point(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::EINVAL | libc::ENOTDIR | libc::ELOOP | libc::EROFS))
 }

@@ -31,8 +31,8 @@ const GROWN_FACTOR_MAX: u64 = 5;
 const GROWTH_BYTES_MIN: u64 = 64 * MIB;
 const BLOCK_BYTES: u32 = 4096;
 
-/// How often attaching a loop device is tried. Another process may take a free device first, and
-/// the image's old device may still be detaching.
+/// The maximum number of attempts to attach a loop device. Retries are needed because another
+/// process may take a free device first, and the image's old device may still be detaching.
 const ATTEMPTS_MAX: u32 = 200;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -195,7 +195,8 @@ fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()
         let needed = needed.div_ceil(MIB);
         let spare = spare / MIB;
         let text = format!(
-            "it needs {needed} MiB, and the disk can spare {spare} MiB; free some, or lower `--size`"
+            "it needs {needed} MiB, but only {spare} MiB of disk space is available; free disk \
+             space, or lower `--size`"
         );
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));
     }
@@ -236,7 +237,7 @@ fn attach(image: &Path) -> io::Result<Device> {
     Ok(Device { path, file: device })
 }
 
-/// The device that the file is attached to.
+/// Finds the loop device that the image file is attached to.
 fn find(image: &fs::Metadata) -> io::Result<Option<Device>> {
     let attached =
         fs::read_dir("/sys/block")?.flatten().filter(|it| it.path().join("loop").exists());

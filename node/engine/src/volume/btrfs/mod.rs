@@ -89,7 +89,7 @@ pub(crate) fn mount(home: &Path) -> Result<()> {
     Store::open(home).map(drop)
 }
 
-/// Prepares a home after a start of the daemon.
+/// Cleans up a home when the daemon starts, by removing leftover backup snapshots.
 pub(crate) fn recover(home: &Path) -> Result<()> {
     remove_all_in(&Store::open(home)?.top.join(BACKUP_SNAPSHOTS), &[])
 }
@@ -127,7 +127,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Makes a store without data in a new home.
+    /// Creates an empty store in a new home (a volume's directory).
     ///
     /// # Errors
     /// When an image is needed, and there is no size or not enough disk space for it.
@@ -142,7 +142,7 @@ impl Store {
         Self::open(home)
     }
 
-    /// Mounts the image if that is needed.
+    /// Opens the store in `home`, and mounts its image file if necessary.
     ///
     /// # Errors
     /// Fails if the image can't be mounted.
@@ -173,7 +173,7 @@ impl Store {
         self.top != self.home
     }
 
-    /// Whether a staged or active volume has the same image.
+    /// Returns whether a staged or active volume shares this store's image file.
     pub fn is_shared(&self) -> bool {
         fs::metadata(self.home.join(IMAGE)).is_ok_and(|metadata| metadata.nlink() > 1)
     }
@@ -245,7 +245,8 @@ impl Store {
         let data = self.home.join(DATA);
         let taken = || {
             if subvolume::has_children(&data)? {
-                let text = "it has subvolumes inside, which a snapshot leaves out; replace them by directories";
+                let text = "it contains nested subvolumes, which a snapshot would omit; replace \
+                     them with directories";
                 return Err(io::Error::other(text));
             }
             subvolume::snapshot(&data, &self.snapshot_dir()?.join(name), Access::ReadOnly)
@@ -309,7 +310,9 @@ impl Store {
     pub fn confirm(&self, name: &str) -> Result<()> {
         let path = self.path(name);
         let whole = subvolume::is_received(&path).and_then(|is_whole| {
-            is_whole.then_some(()).ok_or_else(|| io::Error::other("the stream did not contain it"))
+            is_whole
+                .then_some(())
+                .ok_or_else(|| io::Error::other("the stream did not contain the complete snapshot"))
         });
         whole.map_err(EngineError::disk("receive", &path))?;
         self.sync()
@@ -338,7 +341,7 @@ impl Store {
         branch.link_data(&data)
     }
 
-    /// Whether a [`Self::receiver`] was ever made for this store.
+    /// Returns whether a [`Self::receiver`] command was ever created for this store.
     pub fn has_received(&self) -> bool {
         self.top.join(self.series).exists()
     }
@@ -366,7 +369,7 @@ impl Store {
         Ok(())
     }
 
-    /// Makes all changes survive a power cut.
+    /// Syncs all changes to disk, so that they survive a power cut.
     ///
     /// # Errors
     /// When the disk fails.
@@ -445,7 +448,10 @@ impl Snapshot {
 impl Drop for Snapshot {
     fn drop(&mut self) {
         if let Err(err) = remove_entry(&self.0) {
-            tracing::warn!(err = chain(&err), "a snapshot is left; the next start removes it");
+            tracing::warn!(
+                err = chain(&err),
+                "failed to remove a snapshot; it will be removed when the daemon restarts"
+            );
         }
     }
 }

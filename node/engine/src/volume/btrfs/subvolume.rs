@@ -1,4 +1,4 @@
-//! The kernel's calls for subvolumes, from linux/btrfs.h.
+//! The ioctls for btrfs subvolumes, from linux/btrfs.h.
 
 use nix::errno::Errno;
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
@@ -107,12 +107,13 @@ pub(super) fn destroy(path: &Path) -> io::Result<()> {
     call_named(&parent, 15, name)
 }
 
-/// Lets the file system at `top` use all of its device.
+/// Resizes the file system at `top` to fill its device.
 pub(super) fn fill_device(top: &Path) -> io::Result<()> {
     call_named(&open(top)?, 3, b"max")
 }
 
-/// Writes out the dirty pages of `source`, and returns once the snapshot is on the disk.
+/// Takes a snapshot of `source`. This writes out the dirty pages of `source`, and returns once the
+/// snapshot is on disk.
 pub(super) fn snapshot(source: &Path, target: &Path, access: Access) -> io::Result<()> {
     let source = open(source)?;
     let (parent, name) = split(target)?;
@@ -197,7 +198,8 @@ pub(super) fn reclaim(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// A removed subvolume has an orphan item in the tree of trees until all its space is free.
+/// Returns whether any removed subvolume still occupies space. Such a subvolume has an orphan item
+/// in the btrfs root tree until all of its space is freed.
 fn has_removed_subvolumes(dir: &File) -> io::Result<bool> {
     let mut search = Search {
         tree: ROOT_TREE,

@@ -1,10 +1,11 @@
-//! Where the proxy may differ from both rivals. docs/reference/proxy.md has each name, with the
-//! reason.
+//! The accepted differences between the proxy and both Traefik and Caddy. docs/reference/proxy.md
+//! lists each by name, with the reason.
 
 use super::cases::{Case, Content, Framing, Protocol};
 use super::ends::NO_STATUS;
 
-/// An aspect on which Traefik and Caddy agree, and the proxy does not. `None` is not seen.
+/// An aspect on which Traefik and Caddy agree, and the proxy differs. A value of `None` means that
+/// the aspect was not observed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Difference {
     pub(super) aspect: String,
@@ -50,7 +51,7 @@ pub(super) const ACCEPTED: &[(&str, Rule)] = &[
         is_ignored && is_missed
     }),
     ("Headers of one hop", |case, found| {
-        // The rivals read only the first line of `Connection`.
+        // Traefik and Caddy read only the first `Connection` header.
         let lines = case.request.headers.iter().filter(|lines| lines.contains("Connection:"));
         found.lacks(&["task header http2-settings", "client header x-hop"])
             || (found.aspect == "client header connection" && lines.count() > 1)
@@ -68,8 +69,8 @@ pub(super) const ACCEPTED: &[(&str, Rule)] = &[
             && found.ours.as_deref() == Some("close")
     }),
     ("Early answer", |case, found| {
-        // Whether a rival loses the answer depends on which packet comes first, and on a busy
-        // machine both often do.
+        // Whether Traefik or Caddy loses the response depends on which packet arrives first. On a
+        // busy machine, both often lose it.
         let is_lost = matches!(found.theirs.as_deref(), Some(NO_STATUS | "502"));
         case.is_early && is_lost && found.is_status(&case.status[..3])
     }),

@@ -1,4 +1,4 @@
-//! Requests and answers, put together from parts that have troubled some proxy.
+//! Generates requests and responses from parts that have caused problems in some proxy.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -6,7 +6,8 @@ use rand::{RngExt, SeedableRng};
 const METHODS: &str = "GET GET GET GET POST POST POST PUT PATCH DELETE HEAD HEAD OPTIONS TRACE \
     PROPFIND MKCALENDAR M-SEARCH QUERY PURGE get";
 
-/// In these and in headers, `¤` stands for the byte 0xE4, which is no UTF-8.
+/// The request targets. In these and in headers, `¤` stands for the byte 0xE4, which is not valid
+/// UTF-8.
 const TARGETS: &str = r#"/ /a/ /a/b.c /a? /a?? /?a=b&a=c /?a=%zz /?a=% /?a=%00 /?a+b=c%20d /?a[]=1&b[c]=2
     /q?query=up{job="a"} /q?a=b>1 /q?a=<b> /q?a=`b`|c^d\e /q?a='b' /q?a=ä /q?a=¤ /q?a=b;c=d /?a=/../b
     /?url=https://a.test/?b=c /a%20b /a+b /a%2Bb /a%2Fb /a%2fb /@scope%2fname /a%25b /a%252Fb /a%3Fb /a%23b
@@ -129,7 +130,8 @@ pub(super) enum Protocol {
 /// How a body is sent. HTTP/2 has frames without a length in place of chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// A request has no body then, and an answer ends with its connection.
+    /// No framing header is sent. A request then has no body, and a response ends when its
+    /// connection closes.
     Unstated,
     Length,
     LengthTwice,
@@ -143,7 +145,7 @@ pub(super) enum Framing {
     CutChunks,
 }
 
-/// What a request and an answer have in common.
+/// The parts that a request and a response have in common.
 #[derive(Clone, Debug)]
 pub(super) struct Content {
     pub(super) headers: Vec<&'static str>,
@@ -158,7 +160,7 @@ pub(super) struct Case {
     pub(super) target: &'static str,
     pub(super) host: &'static str,
     pub(super) request: Content,
-    /// The task answers before the body, which it never reads.
+    /// Whether the task responds without reading the request's body.
     pub(super) is_early: bool,
     pub(super) interim: Option<&'static str>,
     pub(super) is_old_task: bool,
@@ -173,7 +175,8 @@ impl Generator {
         Self(StdRng::seed_from_u64(seed))
     }
 
-    /// Most parts of a case are plain, so that a refusal of one seldom hides another.
+    /// Generates a case. Most of its parts are ordinary, so that the refusal of one unusual part
+    /// seldom hides the handling of another.
     pub(super) fn case(&mut self) -> Case {
         use Framing::{
             Chunks, ChunksAndLength, CutChunks, CutLength, Length, LengthTwice, Trailers,
@@ -244,7 +247,7 @@ impl Content {
         matches!(self.framing, Framing::Trailers | Framing::UnannouncedTrailers)
     }
 
-    /// The headers, with those of the framing.
+    /// Returns the header lines, including the framing headers.
     pub(super) fn lines(&self) -> Vec<String> {
         let length = self.body_bytes + usize::from(self.framing == Framing::CutLength);
         let length = format!("Content-Length: {length}");

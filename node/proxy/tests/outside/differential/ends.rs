@@ -1,4 +1,4 @@
-//! The clients and the task of a case, and what each of them sees.
+//! The client side and the task side of a test case, and what each side observes.
 
 use super::cases::{Case, Framing, Protocol, bytes};
 use crate::site::tcp;
@@ -7,10 +7,11 @@ use http::{HeaderMap, Request};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 
-/// What was seen, by aspects such as `task target` or `client header etag`.
+/// The observations of one exchange, keyed by aspect, such as `task target` or `client header
+/// etag`.
 pub(super) type View = BTreeMap<String, String>;
 
-/// The status of a client that has got none.
+/// The status that is recorded if the client received no response.
 pub(super) const NO_STATUS: &str = "none";
 
 fn note(view: &mut View, aspect: &str, value: &str) {
@@ -46,8 +47,8 @@ fn read_body(wire: &mut Wire, head: &Message, end: &str, view: &mut View) -> Opt
     Some(())
 }
 
-/// Plays the task. `report` gets its view before the client can get an answer. `None` closes the
-/// connection.
+/// Acts as the task. Its observations are passed to `report` before the client can receive a
+/// response. Returning `None` closes the connection.
 pub(super) fn serve(
     case: &Case,
     head: &Message,
@@ -87,7 +88,7 @@ pub(super) fn serve(
     (!is_last).then_some(())
 }
 
-/// Plays the client. `None` if the case can't be said in its protocol.
+/// Acts as the client. Returns `None` if the case can't be expressed in its protocol.
 pub(super) fn ask(case: &Case, number: usize, port: u16) -> Option<View> {
     let mut view = View::new();
     let is_whole = if case.protocol == Protocol::Http2 {

@@ -1,7 +1,7 @@
 //! Generated requests and answers go through Traefik, Caddy and the proxy.
 //!
-//! Where both rivals show the task or the client the same, the proxy has to show it too, unless
-//! `accepted` names the difference. `SEED` and `CASES` choose other cases.
+//! Wherever Traefik and Caddy behave the same towards the task or the client, the proxy must do so
+//! too, unless `accepted` lists the difference. Set `SEED` and `CASES` to run other cases.
 
 mod accepted;
 mod cases;
@@ -19,12 +19,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CASES: u64 = 1200;
-/// A busy machine stops after [`TIME_MAX`], once it has done so many.
+/// The minimum number of cases. On a busy machine, the test stops after [`TIME_MAX`] once it has
+/// run this many.
 const CASES_MIN: u64 = 400;
 const TIME_MAX: Duration = Duration::from_secs(20);
-/// The rivals have races of their own, so a difference counts only if it shows so often in a row.
-/// On a busy machine they lose some races more often than not. A difference that goes away ends the
-/// trials, so many cost nothing.
+/// A difference counts only if it appears this many times in a row, because Traefik and Caddy have
+/// race conditions of their own. On a busy machine they lose some races more often than not. The
+/// trials end as soon as a difference disappears, so a high number costs nothing.
 const TRIALS: usize = 20;
 
 #[test]
@@ -35,7 +36,7 @@ fn the_book_explains_each_accepted_difference() {
     }
 }
 
-/// The exchange in progress. Its number keeps a late request of an earlier one out.
+/// The exchange in progress. Its number is used to ignore a late request from an earlier exchange.
 #[derive(Default)]
 struct Present {
     number: usize,
@@ -69,7 +70,8 @@ impl Bench {
                 }
             })
         });
-        // With a short patience, a busy machine would decide whether a client is told to continue.
+        // Use a long timeout for `100 Continue`. With a short one, the machine's load would decide
+        // whether a client is told to continue.
         let mut site = Site::with_args(tasks.port, &["continuation-ms=10000"]);
         site.route("shop.test", tasks.port, |route| route.options.tls = RouteTls::Off);
         Self { rivals: rivals::start(site.dir.path(), tasks.port), site, present }
@@ -94,7 +96,8 @@ impl Bench {
                 || status(view) == "502"
                 || (status(view).starts_with('4') && !is_served(view))
         };
-        // If no proxy brings the task's answer, it does not matter how each says so.
+        // If no proxy delivers the task's response, it does not matter how each reports the
+        // failure.
         if views.iter().all(has_failed) {
             aspects.retain(|aspect| aspect.starts_with("task"));
         }

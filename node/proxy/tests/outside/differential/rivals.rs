@@ -27,11 +27,12 @@ http://shop.test:PORT {
 
 pub(super) struct Rival {
     _process: Process,
-    /// It takes HTTP/1 and HTTP/2, without TLS.
+    /// The port on which this proxy accepts HTTP/1 and HTTP/2, without TLS.
     pub(super) port: u16,
 }
 
-/// Returns when both serve the task, which answers a request without the header `Case` with 200.
+/// Starts Traefik and Caddy, and waits until both forward to the task. The task responds with 200
+/// to a request without the header `Case`.
 pub(super) fn start(dir: &Path, task: u16) -> [Rival; 2] {
     let traefik = "traefik --global.checknewversion=false --entrypoints.web.address=127.0.0.1:PORT \
         --providers.file.filename=FILE";

@@ -17,7 +17,7 @@ const CORS: &str = "headers.accessControlAllowOriginList=https://a.test,https://
 const RATE: &str = "ratelimit.average=1 ratelimit.period=1h ratelimit.burst=3";
 const ERRORS: &str = "errors.status=401,500-599 errors.service=PAGES errors.query=/page/{status}";
 
-/// The middlewares of each router, in their order. Each has its settings, with spaces between them.
+/// The middleware chain of each router. Each middleware is a string of space-separated settings.
 const CHAINS: [&[&str]; 17] = [
     &[HEADERS],
     &["headers.customRequestHeaders.Authorization=", LOGIN],
@@ -60,7 +60,7 @@ const REQUESTS: [(&str, &str, &str); 12] = [
     ("GET", "/", ANN),
 ];
 
-/// Says in a header what the task has seen.
+/// Responds as the task, echoing some of the request's headers in a response header.
 fn answer(head: &Message, wire: &mut Wire) -> Option<()> {
     let path = head.target().split('?').next()?;
     let names = ["host", "x-role", "cookie", "authorization", "x-forwarded-proto"];
@@ -74,8 +74,8 @@ fn answer(head: &Message, wire: &mut Wire) -> Option<()> {
     Some(())
 }
 
-/// What both must agree on. Each has its own words for a refusal, and the proxy lets a page read
-/// one.
+/// Returns the parts of a response on which Traefik and the proxy must agree. For a refusal that is
+/// only the status, because each has its own message, and the proxy adds CORS headers to it.
 fn facts(answer: &Message) -> Vec<String> {
     let mut facts = vec![answer.status().to_string()];
     if answer.get("task").is_some() {
@@ -93,7 +93,7 @@ fn facts(answer: &Message) -> Vec<String> {
     facts
 }
 
-/// A service with one router, and a second service that makes pages.
+/// Returns a case with two services: one has a router, and the other serves error pages.
 fn case(name: &str, chain: &[&str], port: u16, secure_port: Option<u16>) -> Case {
     let host = format!("{name}.any.test");
     let pages = format!("{name}-2");

@@ -1,4 +1,4 @@
-//! Decides which of Docker's data becomes which volume. Pure.
+//! Maps the data of Docker's containers to the stack's volumes. Does no I/O.
 //!
 //! A mount in Docker matches a mount in the stack if both have the same service and the same
 //! target. So volume names don't matter, and a bind mount or an anonymous volume can become a named
@@ -14,11 +14,11 @@ use shoal_wire::v1::volume::Volume;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// What happens to the data of a project.
+/// The plan for migrating a project's data.
 #[derive(Debug, Default)]
 pub(super) struct DataPlan {
     pub(super) copies: Vec<DirectoryCopy>,
-    /// The binds with data that stays where it is.
+    /// The bind mounts whose data stays at its host path.
     pub(super) host_paths: Vec<UsedPath>,
     /// The volumes that mount a device.
     devices: Vec<UsedPath>,
@@ -87,7 +87,8 @@ pub(super) fn confine(service: &mut Service, nodes: &BTreeSet<String>) {
 }
 
 impl DataPlan {
-    /// `volumes` are those that the cluster had before this attempt.
+    /// Plans the data migration from the nodes' scans. `volumes` lists the cluster's volumes from
+    /// before this attempt.
     pub(super) fn of(stack: &Stack, scans: &[DockerSurvey], volumes: &[Volume]) -> Result<Self> {
         let mut plan = Self { left_behind: silent_nodes(scans).collect(), ..Self::default() };
         for service in &stack.services {
@@ -98,7 +99,8 @@ impl DataPlan {
                         && service.spec.task_template.container_spec.hostname.is_empty()
                     {
                         plan.left_behind.push(format!(
-                            "{} has its data under its host name. Give it `hostname: \"{}\"` in the file",
+                            "{} stores its data under its host name. Set `hostname: \"{}\"` for \
+                             it in the Compose file",
                             service.name, container.hostname
                         ));
                     }
@@ -137,7 +139,7 @@ impl DataPlan {
                 }
                 let Some(volume) = volume_name(ours, theirs) else {
                     self.left_behind
-                        .push(format!("{place}: its volume would get another name here"));
+                        .push(format!("{place}: its volume would get a different name in Shoal"));
                     return Ok(());
                 };
                 self.copies.push(DirectoryCopy {
@@ -151,18 +153,21 @@ impl DataPlan {
                 });
             }
             (Some(ours), _) if is_plain_volume(ours) => self.left_behind.push(format!(
-                "{place} is not a directory on that node's own disk, so it is not copied. In the \
-                 file, give it as an absolute path, or give volume `{}` its driver and options",
+                "{place} is not a directory on that node's local disk, so it is not copied. In \
+                 the Compose file, mount it by its absolute path, or set the driver and options \
+                 of volume `{}`",
                 ours.source
             )),
             (Some(ours), _) => self.add_uncopied(service, node, (ours, theirs), &place),
             (None, _) if !theirs.writable => {}
             (None, MountContent::Empty) => {
-                self.notes
-                    .insert(format!("{place}: is empty, and has no named volume in the file"));
+                self.notes.insert(format!(
+                    "{place}: is empty, and has no named volume in the Compose file"
+                ));
             }
             (None, _) => self.left_behind.push(format!(
-                "{place} has no named volume in the file. Mount one there, and it gets a copy"
+                "{place} has no named volume in the Compose file. To have the data copied, mount \
+                 a named volume at that path"
             )),
         }
         Ok(())
@@ -185,7 +190,10 @@ impl DataPlan {
         if ours.kind == Some(MountType::Image) {
             self.notes.insert(format!("{place}: is replaced by the files on this computer"));
         } else if is_filled && !is_same && !ours.source.contains("{{") {
-            self.left_behind.push(format!("{place}: the file mounts `{}` there", ours.source));
+            self.left_behind.push(format!(
+                "{place}: the Compose file mounts `{}` at that path instead",
+                ours.source
+            ));
         } else {
             self.notes.insert(format!("{place}: is used where it is, and not copied"));
             let rule = service.spec.shoal.binds.get(&ours.target);
@@ -207,8 +215,9 @@ impl DataPlan {
             return Ok(());
         };
         Err(CliError::Refused(format!(
-            "`{path}` is one set of data here, but Docker uses it on several machines. If it is shared \
-             storage, give the mount `x-shared: true`. Otherwise stop the containers whose data you don't want"
+            "`{path}` is a single set of data in Shoal, but Docker uses it on several machines. \
+             If it is shared storage, set `x-shared: true` on the mount. Otherwise stop the \
+             containers whose data you don't want"
         )))
     }
 
@@ -228,9 +237,9 @@ impl DataPlan {
                 Some(other) if other.is_live && !copy.is_live => {}
                 Some(other) => {
                     return Err(CliError::Refused(format!(
-                        "volume `{}` is one volume here, but Docker has two for it: {} on {} and {} on {}. \
-                         Stop the containers whose data you don't want, or keep one volume for each node \
-                         with `max_replicas_per_node`",
+                        "volume `{}` is a single volume in Shoal, but two volumes in Docker: {} \
+                         on {} and {} on {}. Stop the containers whose data you don't want, or \
+                         keep one volume for each node with `max_replicas_per_node`",
                         copy.volume, other.path, other.node, copy.path, copy.node
                     )));
                 }
@@ -320,7 +329,7 @@ impl DataPlan {
 }
 
 impl DirectoryCopy {
-    /// The volume of the cluster that this would replace.
+    /// Returns the existing cluster volume that this copy would replace.
     pub(super) fn present<'a>(&self, volumes: &'a [Volume]) -> Option<&'a Volume> {
         let mut named = volumes.iter().filter(|volume| volume.name == self.volume);
         let here = named.clone().find(|volume| volume.node_id == self.node_id);

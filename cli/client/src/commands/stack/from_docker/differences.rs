@@ -54,13 +54,15 @@ impl ComparedPart {
     fn sentence(&self, names: &str) -> String {
         match self {
             Self::Files { node, path, local } => format!(
-                "{path} on {node} differs from `{local}` here, in {names}. Stop what writes it in \
-                 Docker and copy it here, or for a directory write `x-paths: {{{local}: data}}`, \
-                 so that the migration copies the server's data"
+                "{path} on {node} differs from the local `{local}`, in {names}. Stop whatever \
+                 writes to it in Docker, and copy it to this computer. For a directory, you can \
+                 instead write `x-paths: {{{local}: data}}`, so that the migration copies the \
+                 server's data"
             ),
             Self::Settings { service } => format!(
                 "{service} differs in Docker, in {names}. Copy the server's `.env`, override file \
-                 and secrets here, or run the command in the project's directory on the server"
+                 and secrets to this computer, or run the command in the project's directory on \
+                 the server"
             ),
         }
     }
@@ -83,7 +85,8 @@ impl LocalProject<'_> {
         all
     }
 
-    /// `scans` have the answers to the [questions](Self::questions).
+    /// Compares the local project with Docker's containers. `scans` contain the fingerprints that
+    /// were requested with [questions](Self::questions).
     pub(super) fn compare(&self, scans: &[DockerSurvey]) -> Differences {
         let mut all = BTreeMap::<ComparedPart, BTreeSet<String>>::new();
         let unknown = Fingerprints::default();
@@ -112,7 +115,8 @@ impl LocalProject<'_> {
         self.sent.get(&successor(service, theirs)?.source)
     }
 
-    /// The paths in `outer` that another mount hides, or that become a volume or stay a bind.
+    /// Returns the paths below the mount `outer` that are not compared: those that another mount
+    /// hides, and those that become a volume or stay a bind mount.
     fn skipped(
         &self,
         node: &DockerSurvey,
@@ -203,7 +207,8 @@ fn of_process(service: &Service, prints: &Fingerprints) -> Vec<String> {
             ours.remove(line);
             continue;
         };
-        // A template has another value in each task.
+        // For a templated value, use the fingerprint from Docker's container, because a template
+        // expands differently in each task.
         let filled = theirs.variables.get(name).filter(|_| value.contains("{{"));
         ours.insert(name.to_owned(), filled.cloned().unwrap_or_else(|| of_bytes(value)));
     }

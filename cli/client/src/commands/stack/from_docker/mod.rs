@@ -86,7 +86,8 @@ pub(super) async fn move_in(
         until_interrupted(taking).await?;
         deploy(&args, loaded).await
     };
-    // The error comes first, so that the last lines say what runs now.
+    // Print the error right away, so that the last lines of output describe what is running
+    // afterwards.
     let outcome = moving.await.map_err(|error| {
         error.report();
         if let CliError::Exit(_) = error { error } else { CliError::Exit(1) }
@@ -101,15 +102,14 @@ pub(super) async fn move_in(
         }
     }
     eprintln!(
-        "Docker's containers stay stopped, also after a reboot, and its volumes are as they \
-         were.\n\
-         To go back to Docker, without the data written in Shoal since: shoal stack rm \
-         --back-to-docker {name}"
+        "Docker's containers stay stopped, even after a reboot, and Docker's volumes are \
+         unchanged.\nTo go back to Docker, without the data written in Shoal since: shoal stack \
+         rm --back-to-docker {name}"
     );
     outcome
 }
 
-/// `stack rm --back-to-docker`
+/// Runs `stack rm --back-to-docker`.
 pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
     let nodes = DockerNodes { client, project: name };
     let scans = nodes.scan().await?;
@@ -120,7 +120,8 @@ pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
     }
     if scans.iter().all(|scan| scan.saved_in.is_none()) {
         return Err(CliError::Refused(format!(
-            "no node has stopped a project `{name}` in Docker, so nothing was changed"
+            "no node has a Docker project `{name}` that was stopped by a migration, so nothing \
+             was changed"
         )));
     }
     plan::check_way_back(&scans)?;

@@ -25,7 +25,7 @@ use std::time::Duration;
 /// After this long, the user is told why stopping is slow. Docker's own stop timeout is 10 s.
 const SLOW_STOP: Duration = Duration::from_secs(12);
 
-/// One project in the Docker daemons of all nodes.
+/// A client for migrating one project from the Docker daemons of all nodes.
 pub(super) struct DockerNodes<'a> {
     pub(super) client: &'a Client,
     pub(super) project: &'a str,
@@ -74,8 +74,8 @@ impl DockerNodes<'_> {
         let found = future::join_all(names.iter().map(|name| exists(self.client, name))).await;
         let Some((name, _)) = names.iter().zip(found).find(|(_, is)| !is) else { return Ok(()) };
         Err(CliError::Refused(format!(
-            "Docker runs no image `{name}`, or several, and neither the cluster nor a registry has it: \
-             run `shoal login`, or `docker save {name} | shoal load`"
+            "image `{name}` is not in the cluster or a registry, and Docker runs no image of that \
+             name, or several: run `shoal login`, or `docker save {name} | shoal load`"
         )))
     }
 
@@ -106,7 +106,7 @@ impl DockerNodes<'_> {
         Ok(())
     }
 
-    /// Returns when the containers of these services have ended.
+    /// Stops the Docker containers of these services, and waits until they have exited.
     pub(super) async fn stop(
         &self,
         stack: &Stack,
@@ -222,11 +222,13 @@ impl DockerNodes<'_> {
             match forgetting.await {
                 Ok(()) if volume.awaits_data => {}
                 Ok(()) => eprintln!(
-                    "To free the disk space of its copy, run `shoal volume rm {name}` on {node}."
+                    "To free the disk space used by the copied data, run `shoal volume rm {name}` \
+                     on {node}."
                 ),
-                Err(error) => {
-                    warn(format!("volume `{name}` stays, with data that is out of date: {error}"))
-                }
+                Err(error) => warn(format!(
+                    "volume `{name}` could not be removed, and its data is out of date: \
+                         {error}"
+                )),
             }
         }
     }

@@ -1,4 +1,5 @@
-//! What a migration copies from Docker, and whether it can work. Pure.
+//! Determines what a migration copies from Docker, and whether the migration can succeed. Does no
+//! I/O.
 
 use super::data::{DataPlan, confine, containers_of, silent_nodes};
 use crate::commands::stack::images::{is_pin_of, set_image};
@@ -16,9 +17,10 @@ use shoal_wire::v1::from_docker::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node keeps an image both packed and unpacked.
+/// The factor for an image's disk usage. A node stores each image twice: packed and unpacked.
 const IMAGE_COPIES: u64 = 2;
-/// This share of a node's free space must remain after the move.
+/// A node's free disk space divided by this number is the reserve that must remain after the
+/// migration.
 const RESERVE_DIVISOR: u64 = 10;
 /// The exit codes of a program that stopped gracefully: 0, or the code for SIGINT or SIGTERM.
 const CLEAN_EXITS: [i64; 3] = [0, 130, 143];
@@ -39,8 +41,9 @@ pub(super) fn check_project(stack: &Stack, scans: &[DockerSurvey]) -> Result<()>
     let mut names = running.chain(services().map(|service| &service.name));
     let why = if containers().next().is_none() {
         format!(
-            "no node's Docker has a container of a project `{name}`. Give the stack the name that `docker \
-             compose ls` or `docker stack ls` shows. If only volumes are left, deploy without --from-docker"
+            "no container of a Docker project `{name}` was found on any node. Give the stack the \
+             name that `docker compose ls` or `docker stack ls` shows. If only volumes are left, \
+             deploy without --from-docker"
         )
     } else if containers().any(|it| it.task) && !scans.iter().any(|node| node.swarm_manager) {
         format!(
@@ -54,7 +57,8 @@ pub(super) fn check_project(stack: &Stack, scans: &[DockerSurvey]) -> Result<()>
         )
     } else if let Some(other) = names.find(|it| stack.services.iter().all(|own| own.name != **it)) {
         format!(
-            "Docker runs `{other}`, which the files lack: add its file or its --profile, or remove it in Docker"
+            "Docker runs `{other}`, which is not in the Compose files: add its file or its \
+             --profile, or remove it in Docker"
         )
     } else {
         return Ok(());
@@ -124,7 +128,8 @@ pub(super) fn images(stack: &Stack, scans: &[DockerSurvey], rebuilds: bool) -> V
     let mut found = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
     for service in stack.services.iter().filter(|service| !rebuilds || service.build.is_none()) {
         for (node, container) in containers_of(scans, &service.name) {
-            // Each Compose version names the images that it builds differently.
+            // Don't compare names for a service with a build, because each Compose version names
+            // its built images differently.
             if service.build.is_some() || is_pin_of(&container.image, service.image()) {
                 found
                     .entry(service.image())
@@ -255,7 +260,7 @@ impl MovePlan {
                 self.secrets.iter().filter(|(_, place)| place.node == node.node_id)
             {
                 let how = if place.source == SecretSource::Secret {
-                    ", with a service that runs in the Swarm for a moment"
+                    ", using a temporary service in the Swarm"
                 } else {
                     ""
                 };

@@ -3,14 +3,14 @@
 use super::scan::Found;
 use shoal_compose::{PathKind, PathSource};
 
-/// All that is known about one path.
+/// The inputs for deciding how one bind mount path is handled.
 #[derive(Clone, Copy)]
 pub(super) struct Facts<'a> {
     pub(super) name: &'a str,
     pub(super) found: &'a Found,
-    /// What `x-paths` says.
+    /// The kind that `x-paths` declares for the path.
     pub(super) stated: Option<PathKind>,
-    /// What the stack remembers.
+    /// How the path was handled before, as recorded in the stack.
     pub(super) before: Option<&'a PathSource>,
     pub(super) is_writable: bool,
     /// An enclosing directory that is already a volume.
@@ -45,8 +45,8 @@ pub(super) fn choose(facts: &Facts<'_>) -> Choice {
             "it is a file here, but the stack uses it as a data directory: to send the file \
              instead, write `x-paths: {{{name}: files}}`"
         )),
-        // The directory was empty at first, like the one for Airflow's DAGs, and source files have
-        // been added since.
+        // The path became a data directory while it was empty, and git-tracked files have been
+        // added since. Airflow's DAG directory is an example.
         (Some(true), Found::Tracked) if stated.is_none() => refuse(
             &format!(
                 "git tracks files in it, but the stack uses it as a data directory, so they would \
@@ -76,14 +76,14 @@ fn new_directory(facts: &Facts<'_>) -> Choice {
     match (found, outer_data) {
         (Found::Tracked, _) => Choice::Files,
         (_, Some(outer)) => Choice::Refuse(format!(
-            "it would start without what the volume of `{outer}` has there: adopt that with \
-             `shoal volume adopt`, or write `x-paths: {{{name}: data}}`"
+            "it would start without the data that the volume of `{outer}` has at this path: adopt \
+             that data with `shoal volume adopt`, or write `x-paths: {{{name}: data}}`"
         )),
         (Found::Nothing | Found::Placeholders, _) if is_writable => Choice::Data,
         (Found::Placeholders, _) => Choice::Files,
         (Found::Nothing, _) => Choice::Refuse(format!(
-            "it does not exist, and no service could fill it: create it, or write \
-             `x-paths: {{{name}: data}}`"
+            "it does not exist, and no service can write to it: create it, or write `x-paths: \
+             {{{name}: data}}`"
         )),
         _ if is_moving_in && is_writable => Choice::Data,
         (Found::Database(file), _) => {

@@ -48,7 +48,8 @@ pub(super) struct SentPath {
 }
 
 impl Paths {
-    /// Decides what each path becomes, and tells `project`. `directory` is the project's real path.
+    /// Decides how each bind mount path is handled, and records the decisions in `project`.
+    /// `directory` is the project's real path.
     pub(super) fn settle(
         project: &mut Project<'_>,
         (stack, basis, stored): (&str, &StackBasis, &StoredFiles),
@@ -61,9 +62,10 @@ impl Paths {
         if !project.travels(basis) {
             if let Some(BoundPath { name, local, place, .. }) = bound.last() {
                 warn(escaped(&format!(
-                    "{place}: in this stack a relative bind is a path on the server, so `{name}` \
-                     means `{}` there. With `x-dialect: compose` at the top of the file, files \
-                     are uploaded with the release and data directories become volumes",
+                    "{place}: in this stack a relative bind mount is a path on the server, so \
+                     `{name}` means `{}` on the server. To upload files with the release and turn \
+                     data directories into volumes, write `x-dialect: compose` at the top of the \
+                     Compose file",
                     local.display()
                 )));
             }
@@ -126,7 +128,7 @@ impl Paths {
     }
 }
 
-/// Decides the paths one by one, the inner ones first.
+/// The state for classifying the bind mount paths one by one, innermost first.
 struct Sorting<'a, 'b> {
     project: &'a Project<'b>,
     stack: &'a str,
@@ -181,8 +183,8 @@ impl Sorting<'_, '_> {
         }
         let is_filled = !matches!(scan.found, Found::Nothing | Found::Placeholders);
         let note = if is_filled { "; its local content is not uploaded" } else { "" };
-        let line =
-            format!("path {name}: data, in volume {}_{}{note}", self.stack, volume_key(name));
+        let volume = format!("{}_{}", self.stack, volume_key(name));
+        let line = format!("path {name}: data directory, stored in volume {volume}{note}");
         // Without git, new source files can't be told from a developer's own data, so notify the
         // user.
         let may_be_sources = stated.is_none() && scan.found == Found::Untracked;
@@ -208,13 +210,14 @@ impl Sorting<'_, '_> {
             && !allowed.any(|dir| real.starts_with(dir))
         {
             let real = real.display();
-            let doubt = format!("it is `{real}`, outside of the project, and would be sent");
+            let doubt =
+                format!("it resolves to `{real}`, outside of the project, and would be uploaded");
             agree(name, &doubt, &format!("allow that with `--allow-read {real}`"))?;
         }
         let goes_over = self.basis.dialect == Dialect::Swarm;
         if goes_over && path.is_writable && !self.stated.contains_key(name) {
-            let doubt = "its services would get this machine's files in place of the server's, to \
-                         which they may have written";
+            let doubt = "this machine's files would be used instead of the server's, which the \
+                 services may have modified";
             agree(
                 name,
                 doubt,
@@ -256,7 +259,8 @@ impl Sorting<'_, '_> {
         match (self.stated.get(&name), self.settled.get(&name)) {
             (Some(kind), _) => *kind != PathKind::Files,
             (None, Some(source)) => *source == PathSource::Data,
-            // A bound path that is still undecided gets its own error.
+            // Return true for a bind mount path that is still undecided, because a separate error
+            // is reported for that path.
             (None, None) => bound.is_some() || self.remembered(&name) == Some(PathSource::Data),
         }
     }
@@ -272,12 +276,13 @@ fn check_change(name: &str, found: &Found) -> Result<()> {
     let way_out = format!("write `x-paths: {{{name}: files}}`");
     match found {
         Found::Placeholders => Err(CliError::Refused(format!(
-            "the stack has uploaded files from this path, but it is empty here: fetch them, or \
-             {way_out}"
+            "the stack uses files uploaded from this path, but the local directory is empty: \
+             fetch the files, or {way_out}"
         ))),
         Found::Untracked => agree(
             name,
-            "git does not track it, and it would be sent in place of the stack's files",
+            "git does not track this path, and its content would replace the files that an earlier \
+             deployment has uploaded",
             &format!("{way_out}, or `data` for a new, empty volume"),
         ),
         _ => Ok(()),
@@ -301,7 +306,7 @@ fn ask_kind(name: &str, doubt: &str) -> Result<bool> {
     )))
 }
 
-/// Fails unless the user wants to go on.
+/// Shows the warning `doubt`, and fails unless the user confirms.
 fn agree(name: &str, doubt: &str, way_out: &str) -> Result<()> {
     if has_terminal() {
         eprintln!("`{name}`: {doubt}.");

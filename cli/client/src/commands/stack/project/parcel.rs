@@ -46,9 +46,10 @@ impl StoredFiles {
 
 #[derive(Clone)]
 pub(super) struct Parcel {
-    /// The name of its image. It has a digest if the stack has these files already.
+    /// The name of the image that contains the files. It includes a digest if the stack already has
+    /// these files.
     pub(super) image: String,
-    /// The manager has that image, and its only layer is the archive.
+    /// Whether the manager already has that image, with the archive as its only layer.
     is_stored: bool,
     query: FilesQuery,
     archive: Bytes,

@@ -35,7 +35,7 @@ const DATABASE_FILES: [&str; 7] = [
     "appendonly.aof.manifest",
 ];
 
-/// What is at a path. A database counts only if git does not track it.
+/// The kind of content found at a path. Database files count only if git does not track them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) enum Found {
     #[default]
@@ -47,7 +47,7 @@ pub(super) enum Found {
     },
     /// A directory that contains no files other than placeholders.
     Placeholders,
-    /// A directory in which git tracks a real file.
+    /// A directory with a git-tracked file that is not a placeholder.
     Tracked,
     Untracked,
     /// A directory that contains this database file.
@@ -56,10 +56,10 @@ pub(super) enum Found {
 
 #[derive(Default)]
 pub(super) struct Scan {
-    /// The path without links.
+    /// The path with all symlinks resolved.
     pub(super) real: PathBuf,
     pub(super) found: Found,
-    /// What would be sent, by the path below [`Self::real`].
+    /// The entries that would be uploaded, as paths relative to [`Self::real`].
     pub(super) entries: BTreeSet<Vec<u8>>,
     /// The error that left `entries` incomplete. This is harmless for a data directory, which often
     /// belongs to another user.
@@ -69,10 +69,11 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// `stays_here` says which directories in the path count as empty.
+    /// Scans `path`. A subdirectory for which `stays_here` returns true is treated as empty.
     pub(super) fn of(path: &BoundPath, stays_here: &dyn Fn(&Path) -> bool) -> Result<Self> {
         let real = match path.local.canonicalize() {
-            // A dangling symlink was not meant as a new directory.
+            // A missing path is accepted, unless it is a dangling symlink, which the user can't
+            // have meant as a new directory.
             Err(err) if err.kind() == io::ErrorKind::NotFound && !path.local.is_symlink() => {
                 return Ok(Self::default());
             }
@@ -97,7 +98,7 @@ impl Scan {
         Ok(scan)
     }
 
-    /// Such as `3 files, 12kB`.
+    /// Formats the number and total size of the files, such as `3 files, 12kB`.
     pub(super) fn amount(&self) -> String {
         let noun = if self.files == 1 { "file" } else { "files" };
         format!("{} {noun}, {}", self.files, human::size(self.bytes.cast_signed()))
@@ -159,7 +160,8 @@ impl Scan {
         }
         if self.bytes > BYTES_MAX || self.entries.len() as u64 > ENTRIES_MAX {
             return Err(io::Error::other(format!(
-                "it has more than {} MiB or {ENTRIES_MAX} files: bind less, or build an image",
+                "it has more than {} MiB or {ENTRIES_MAX} files: mount a smaller directory, or \
+                 build the files into an image",
                 BYTES_MAX >> 20
             )));
         }

@@ -1,4 +1,4 @@
-//! The ways in which a stack could intercept the clients of another stack.
+//! Tests that a stack can't intercept the clients of another stack.
 
 use super::fixture::{Fixture, has, labels, of_bank, of_stack, web};
 use shoal_model::ServiceSpec;
@@ -57,7 +57,7 @@ fn a_stack_keeps_exactly_the_routes_and_ports_that_an_admin_has_given_it() {
         "--port 9000",
         publishing(PortConfig { mode: PublishMode::Ingress, ..port(9000) }),
     );
-    fixture.refuses("no published number", |spec| spec.endpoint.ports = vec![port(0), port(0)]);
+    fixture.refuses("no published port", |spec| spec.endpoint.ports = vec![port(0), port(0)]);
 }
 
 #[test]
@@ -80,9 +80,10 @@ fn a_route_uses_nothing_of_another_stack() {
         let auth = ForwardAuth { service, port: 80, path, copy_headers: Vec::new() };
         guarded(move |route| route.options.forward_auth = Some(auth))
     };
-    fixture.refuses("write the full name", asking("auth"));
+    fixture.refuses("use the full name", asking("auth"));
     fixture.passes(asking("shop_auth"));
-    // The proxy would fall back to the bank's service once this one is removed.
+    // The short name `bank_db` is refused even if `shop_bank_db` exists, because the proxy would
+    // fall back to the bank's service once `shop_bank_db` is removed.
     fixture.add_service(&web(|spec| spec.name = "shop_bank_db".to_owned()));
     fixture.refuses("--forward-auth bank_db", asking("bank_db"));
     fixture.refuses("--forward-auth bank_later", asking("bank_later"));
@@ -134,10 +135,10 @@ fn a_port_needs_a_grant_in_every_mode() {
         let number = |number| publishing(PortConfig { mode, ..port(number) });
         fixture.passes(number(8080));
         fixture.refuses("--port 9000", number(9000));
-        fixture.refuses("no published number", number(0));
+        fixture.refuses("no published port", number(0));
         fixture.refuses("serves all routes", number(443));
         fixture.refuses("the nodes use port 2377", number(2377));
-        fixture.refuses("another stack has port 5432", number(5432));
+        fixture.refuses("another stack publishes port 5432", number(5432));
     }
     fixture.refuses(
         "--port 8080/udp",
@@ -165,8 +166,8 @@ fn a_locked_stack_of_the_same_deployer_shares_no_host_name_and_no_port() {
     agent.task.container.privileged = true;
     fixture.add_service(&agent);
     fixture.refuses("another stack uses its host name", routed("ops.example.com/login"));
-    fixture.refuses("another stack has port 7000", publishing(port(7000)));
-    fixture.refuses("another stack answers to `api`", named_api);
+    fixture.refuses("another stack publishes port 7000", publishing(port(7000)));
+    fixture.refuses("another stack already uses the name `api`", named_api);
 }
 
 #[test]
@@ -177,10 +178,10 @@ fn a_name_that_a_wildcard_serves_is_that_stacks() {
     routed("*.example.com")(&mut site);
     fixture.add_service(&site);
     for key in ["pay.example.com", "pay.example.com/login"] {
-        fixture.refuses("another stack serves `pay.example.com` by a wildcard", routed(key));
+        fixture.refuses("another stack serves `pay.example.com` through a wildcard", routed(key));
     }
-    // The wildcard gets no request for the first three, and an admin has granted the last by its
-    // name.
+    // These routes are allowed: the bank's wildcard route receives no requests for the first three,
+    // and an admin has granted the last host name explicitly.
     for key in [
         "pr-7.preview.example.com",
         "*.preview.example.com",
@@ -200,6 +201,6 @@ fn a_wildcard_gets_no_path_of_another_stacks_host_name() {
     fixture.passes(routed("*.example.com"));
     routed("bank.example.com/api")(&mut site);
     fixture.add_service(&site);
-    fixture.refuses("the other paths of a host name", routed("*.example.com"));
+    fixture.refuses("the remaining paths of a host name", routed("*.example.com"));
     fixture.passes(routed("*.bank.example.com"));
 }

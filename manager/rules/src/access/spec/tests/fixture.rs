@@ -1,4 +1,5 @@
-//! A cluster with the stacks `shop` and `bank`, in which an admin writes and a deployer asks.
+//! A test cluster with the stacks `shop` and `bank`. Objects are stored as an admin, and requests
+//! are checked as a deployer.
 
 use crate::Failure;
 use crate::access::exceptions;
@@ -91,7 +92,8 @@ impl Fixture {
         self.apply(self.writes_for(spec).unwrap());
     }
 
-    /// Why not even an admin can give a service this spec; empty if it can.
+    /// Returns the reason why even an admin can't give a service this spec, or an empty string if
+    /// an admin can.
     pub(super) fn refusal_of_admin(&self, spec: &ServiceSpec) -> String {
         self.writes_for(spec).err().map(|failure| failure.error.message).unwrap_or_default()
     }
@@ -123,7 +125,7 @@ impl Fixture {
         text(check.finish())
     }
 
-    /// The refusals of [`web`] with a change.
+    /// Returns the refusals for the [`web`] service after `change` is applied to it.
     pub(super) fn ask_web(&self, change: impl FnOnce(&mut ServiceSpec)) -> String {
         self.ask(|check| check.service(&web(change)))
     }
@@ -154,7 +156,8 @@ pub(super) fn text(outcome: Result<(), Failure>) -> String {
     error.message
 }
 
-/// The service `shop_web`, which is within the list until it is changed.
+/// Returns the spec of the service `shop_web`, with `change` applied. The unchanged spec satisfies
+/// the allowlist.
 pub(super) fn web(change: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
     let mut spec = service_spec("shop", "web", SHOP_NETWORK);
     change(&mut spec);
@@ -238,7 +241,7 @@ pub(super) fn volume_with(
     }
 }
 
-/// A change that gives the service this mount.
+/// Returns a closure that adds this mount to a service spec.
 pub(super) fn mounting(kind: MountKind) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         mount(spec, kind);

@@ -1,4 +1,4 @@
-//! The ways to the rights that an admin has given a service.
+//! Tests that a deployer can't gain the privileges that an admin has given a service.
 
 use super::fixture::{Fixture, bind, has, labels, mounting, text, web};
 use crate::access::spec::lock::{enterable, unlocked};
@@ -15,8 +15,8 @@ fn stored(fixture: &Fixture) -> &Service {
     fixture.state.service_by_name("shop_web").unwrap()
 }
 
-/// Makes the shop's service privileged, and then takes that back. Returns a task of the first
-/// version.
+/// Makes the shop's service privileged, and then removes the privilege again. Returns a task of the
+/// privileged version.
 fn take_privilege_back(fixture: &mut Fixture) -> Task {
     fixture.add_service(&web(|spec| spec.task.container.privileged = true));
     let task = testing::task_of(TaskId::from_bits(1), stored(fixture));

@@ -1,4 +1,4 @@
-//! A deployer of `shop*` attacks the nodes, and the stack `bank`.
+//! Tests in which a deployer of `shop*` tries to attack the nodes and the stack `bank`.
 
 mod claims;
 mod fixture;

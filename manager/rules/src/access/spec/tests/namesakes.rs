@@ -1,4 +1,4 @@
-//! Stacks whose names nest, and the volumes that are named after both.
+//! Tests stacks where one name is a prefix of the other, and volumes whose names match both.
 
 use super::fixture::{Fixture, has, labels, mount, of_stack, volume, volume_with, web};
 use crate::access::exceptions;
@@ -60,7 +60,7 @@ fn neither_a_placeholder_nor_a_spec_that_can_return_hides_the_name() {
     let replaced = [external("shop", SHARED), external("shop", "shop_data")];
     has(&refusal_after(&replaced, "shop_eu"), "service `shop_db` of stack `shop`");
     let of_slots = [external("shop", "shop_{{.Task.Slot}}_data")];
-    has(&refusal_after(&of_slots, "shop_1"), "named after two stacks");
+    has(&refusal_after(&of_slots, "shop_1"), "matches two stacks");
     assert_eq!(refusal_after(&of_slots, "shop_eu"), "");
 }
 
@@ -76,7 +76,7 @@ fn stacks_go_on_sharing_a_volume_on_purpose() {
     ] {
         fixture.add_service(&spec);
     }
-    // The owner can come back to its volume.
+    // The stack that owns the volume may still declare it again.
     assert_eq!(fixture.refusal_of_admin(&declaring("shop_eu", SHARED)), "");
 }
 

@@ -1,4 +1,4 @@
-//! The ways to root on a node.
+//! Tests that a deployer can't gain root access to a node.
 
 use super::fixture::{
     Fixture, SHOP_NETWORK, bind, has, labels, mount, mounting, network_spec, volume, volume_with,
@@ -82,8 +82,8 @@ fn all_refusals_are_reported_together() {
     });
     assert_eq!(
         refusal,
-        "permission denied: service `shop_web`: `Mounts`: the stack may not read `/srv/shop` of its \
-         nodes: an admin can run `shoal stack allow shop --bind /srv/shop:ro`\n\
+        "permission denied: service `shop_web`: `Mounts`: the stack may not read the host path \
+         `/srv/shop`: an admin can run `shoal stack allow shop --bind /srv/shop:ro`\n\
          service `shop_web`: `Shoal.Privileged`: only an admin can run a privileged container"
     );
 }

@@ -1,4 +1,4 @@
-//! The ways to the data of another stack.
+//! Tests that a deployer can't reach the data of another stack.
 
 use super::fixture::{
     BANK_NETWORK, Fixture, has, labels, mount, mounting, network_spec, of_bank, of_stack,
@@ -80,7 +80,7 @@ fn a_stack_takes_no_name_of_a_stack_with_a_longer_name() {
     let mut fixture = Fixture::new();
     fixture.passes(mounting(volume("shop_eu_data")));
     fixture.add_secret(secret_spec("shop_eu", "key"));
-    fixture.refuses("is not the stack's", mounting(volume("shop_eu_data")));
+    fixture.refuses("does not belong to the stack", mounting(volume("shop_eu_data")));
     fixture.refuses("before the placeholder", mounting(volume("shop_e{{.Service.Labels.x}}")));
     fixture.refuses("belongs to another stack", |spec| spec.name = "shop_eu_web".to_owned());
     has(&fixture.ask(|check| check.secret(&secret_spec("shop", "eu_next"))), "another stack");
@@ -118,11 +118,11 @@ fn no_volume_of_another_stack_is_mounted() {
     for name in ["", "shop_data-{{.Task.Slot}}", "{{.Service.Name}}-{{.Task.Slot}}"] {
         fixture.passes(mounting(volume(name)));
     }
-    // No node has made this one yet.
+    // A volume that a bank service mounts is refused, even if no node has created it yet.
     let mut report = of_bank("report");
     mount(&mut report, volume("shop_sales"));
     fixture.add_service(&report);
-    fixture.refuses("is not the stack's", mounting(volume("shop_sales")));
+    fixture.refuses("does not belong to the stack", mounting(volume("shop_sales")));
 
     fixture.allow(Allowed::Volume("bank_data".to_owned()));
     fixture.passes(mounting(volume("bank_data")));
@@ -216,9 +216,9 @@ fn no_name_on_a_shared_network_draws_the_traffic_of_others() {
     };
     fixture.passes(shared("shop_web", "web", "web"));
     fixture.passes(shared("shop_web", "shop_www", ""));
-    fixture.refuses("answers to `DB`", shared("shop_DB", "DB", ""));
-    fixture.refuses("answers to `bank_db`", shared("shop_bank_db", "bank_db", ""));
-    fixture.refuses("no dot", shared("shop_web", "api.example.org", ""));
+    fixture.refuses("uses the name `DB`", shared("shop_DB", "DB", ""));
+    fixture.refuses("uses the name `bank_db`", shared("shop_bank_db", "bank_db", ""));
+    fixture.refuses("without dots", shared("shop_web", "api.example.org", ""));
     fixture.refuses("must begin with", shared("shop_web", "www", ""));
     fixture.refuses("`Hostname`", shared("shop_web", "web", "api.example.org"));
     fixture.refuses("`Hostname`", shared("shop_web", "web", "bank_later"));
@@ -232,11 +232,11 @@ fn no_name_lies_in_wait_in_a_network_that_is_not_shared_yet() {
         fixture.refuses("Aliases`", |spec| spec.task.networks[0].aliases.push(name.to_owned()));
         fixture.refuses("`Hostname`", |spec| spec.task.container.hostname = name.to_owned());
     }
-    fixture.refuses("answers to `bank_db`", |spec| {
+    fixture.refuses("uses the name `bank_db`", |spec| {
         spec.name = "shop_bank_db".to_owned();
         spec.task.networks[0].aliases = vec!["bank_db".to_owned()];
     });
-    fixture.refuses("answers to `Bank_DB`", |spec| {
+    fixture.refuses("uses the name `Bank_DB`", |spec| {
         spec.name = "shop_Bank_DB".to_owned();
         spec.task.networks[0].aliases = vec!["Bank_DB".to_owned()];
     });
@@ -263,7 +263,7 @@ fn backups_go_only_where_an_admin_has_allowed_them() {
     fixture.refuses("allow shop --backup s3:store.test/shop`", to(location, "shop_key"));
     let secret = Some("backup".to_owned());
     fixture.allow(Allowed::Backup { location: location.to_owned(), secret });
-    fixture.refuses("made with secret `backup`", to(location, "shop_key"));
+    fixture.refuses("use secret `backup`", to(location, "shop_key"));
     fixture.passes(to(location, "backup"));
     fixture.refuses("--backup-secret bank_key", to("/other", "bank_key"));
     for other in [
@@ -275,7 +275,7 @@ fn backups_go_only_where_an_admin_has_allowed_them() {
         fixture.refuses("`Backup.To`", to(other, "backup"));
     }
     let lent = SecretRef::variable("A".to_owned(), "backup".to_owned());
-    fixture.refuses("opens backups", |spec| spec.task.container.secrets = vec![lent]);
+    fixture.refuses("holds backup keys", |spec| spec.task.container.secrets = vec![lent]);
     let repository = Repository { location: location.to_owned(), secret: "backup".to_owned() };
     has(&fixture.ask(|check| check.repository("bank_data", &repository)), "does not begin with");
 }
@@ -300,11 +300,12 @@ fn a_volume_keeps_the_repository_that_an_admin_has_given_it() {
     fixture.passes(backed_up("shop_data", policy.clone()));
     fixture.refuses("`Backup.To`", backed_up("shop_other", policy.clone()));
 
-    // The command could now run in the bank's task.
+    // Once a bank service mounts the volume, backup commands are refused, because they could run in
+    // the bank's task.
     let mut report = of_bank("report");
     mount(&mut report, volume("shop_data")).read_only = true;
     fixture.add_service(&report);
-    fixture.refuses("give commands", backed_up("shop_data", policy));
+    fixture.refuses("set backup commands", backed_up("shop_data", policy));
 }
 
 #[test]
@@ -317,9 +318,9 @@ fn the_name_of_a_volume_is_validated_with_the_values_of_its_service() {
     };
     let labelled = "shop_q{{.Service.Labels.y}}";
     has(&create(labelled, "/../bank_data"), "`shop_q/../bank_data` is not a valid volume name");
-    has(&create(labelled, "{{.Task.Slot}}"), "gives no name of a volume");
-    has(&create(labelled, "{{.Node.Hostname}}"), "gives no name of a volume");
-    has(&create("{{.Service.Labels.y}}", ""), "gives no name of a volume");
+    has(&create(labelled, "{{.Task.Slot}}"), "does not expand to a valid volume");
+    has(&create(labelled, "{{.Node.Hostname}}"), "does not expand to a valid volume");
+    has(&create("{{.Service.Labels.y}}", ""), "does not expand to a valid volume");
     has(&create("{{.Task.Slot}}", ""), "`1` is not a valid volume name");
     for name in [labelled, "{{.Service.Name}}", "{{.Service.Labels.y}}", "{{.Task.Name}}"] {
         assert_eq!(create(name, "eu"), "", "{name}");

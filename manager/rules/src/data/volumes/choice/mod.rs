@@ -18,12 +18,12 @@ const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
 /// The most backups that a refusal lists.
 const SHOWN_MAX: usize = 10;
 
-/// What the user has asked for, and when.
+/// The user's criteria for choosing a backup, and the time of the request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Criteria<'a> {
     pub(crate) pick: &'a Pick,
     pub(crate) until: Option<Timestamp>,
-    /// The lists may lack the backups that ended after this time.
+    /// When the backups were listed. The lists may lack backups that finished after this time.
     pub(crate) listed_at: Timestamp,
     pub(crate) now: Timestamp,
 }
@@ -36,18 +36,18 @@ pub(crate) enum Objection {
     NoBackup(String),
 }
 
-/// The snapshots that have a volume's name.
+/// The backup snapshots in a repository that have a given volume's name.
 #[derive(Debug)]
 pub(crate) struct Candidates<'a> {
-    /// The newest first.
+    /// The evaluated snapshots, newest first.
     evaluated: Vec<Evaluated<'a>>,
-    /// `None`: the cluster has never had this volume's data.
+    /// The volume's backup history, or `None` if the cluster has never had this volume's data.
     history: Option<BackupHistory>,
     /// The backup in progress, whose snapshot may appear in the repository before the leader is
     /// told about it.
     running: Option<OperationId>,
-    /// The ids of the snapshots which suggest that the cluster was reverted to a snapshot, or has a
-    /// clone.
+    /// The ids of the backup snapshots which suggest that the cluster was reverted to a VM or disk
+    /// snapshot, or has a clone.
     unremembered: BTreeSet<&'a String>,
 }
 
@@ -86,7 +86,8 @@ impl<'a> Candidates<'a> {
         Self { evaluated, history, running, unremembered }
     }
 
-    /// Whether any of the snapshots claims to be of this very volume.
+    /// Whether any of the snapshots claims to belong to this volume, rather than to another volume
+    /// with the same name.
     pub(crate) fn has_own(&self) -> bool {
         self.evaluated.iter().any(|entry| entry.standing != SnapshotStatus::Foreign)
     }
@@ -106,7 +107,7 @@ impl<'a> Candidates<'a> {
         self.in_range(criteria).into_iter().find(|entry| entry.standing == SnapshotStatus::Foreign)
     }
 
-    /// The backups that may be taken, the best first. There is at least one.
+    /// Returns the backups that may be restored, best first. On success, there is at least one.
     pub(crate) fn ranked(&self, criteria: &Criteria<'_>) -> Result<Vec<Evaluated<'a>>, Objection> {
         let Some(oldest) = self.evaluated.last() else {
             return Err(Objection::NoBackup("the repository has no backup of it".to_owned()));
@@ -161,7 +162,7 @@ impl<'a> Candidates<'a> {
         let plain = acceptable.iter().filter(|entry| entry.backup.caveat.is_none());
         let shown = Vec::from_iter([best].into_iter().chain(plain).copied());
         let reason =
-            "its newest backup may not have the newest data, so `--snapshot` must name one";
+            "its newest backup may not have the newest data; choose a backup with `--snapshot`";
         Some(self.listing(reason, &shown, criteria))
     }
 
@@ -175,7 +176,9 @@ impl<'a> Candidates<'a> {
             let reason = if is_mixed {
                 "several volumes of this name have backups in the repository"
             } else {
-                criteria.is_future(newest).then_some("its newest backup is from the future")?
+                criteria
+                    .is_future(newest)
+                    .then_some("its newest backup has a timestamp in the future")?
             };
             return Some(self.listing(reason, &shown, criteria));
         };
@@ -187,7 +190,7 @@ impl<'a> Candidates<'a> {
         let reason = if shown.is_empty() {
             let lost = lost_backup(history, &best, criteria)?;
             let id = short(&lost.snapshot);
-            format!("the repository lacks its last backup, {id} of {}", time(lost.at))
+            format!("its last backup ({id} of {}) is missing from the repository", time(lost.at))
         } else if shown.iter().all(|entry| entry.at <= best.at) {
             "a machine was reverted to a snapshot or cloned, so an earlier backup may have newer \
              data than the last one"
@@ -316,7 +319,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
 
-/// The id of a snapshot, as short as restic shows it.
+/// Shortens a snapshot id to the length that restic displays.
 pub(crate) fn short(snapshot: &str) -> String {
     snapshot.chars().take(8).collect()
 }

@@ -1,4 +1,4 @@
-//! Which backup a restore takes, among known, newer, foreign and forged ones.
+//! Tests which backup a restore chooses among known, newer, foreign and forged ones.
 
 use super::*;
 use shoal_model::volume::history::{KNOWN_BACKUPS_MAX, Origin};
@@ -9,8 +9,9 @@ const OWN: VolumeId = VolumeId::from_bits(1);
 const OTHER: VolumeId = VolumeId::from_bits(2);
 const NOW: Timestamp = Timestamp::from_seconds(1_000);
 
-/// A word is a letter and the snapshot's second: `k` is in the history, `u` only has the volume's
-/// id, `f` is another volume's, and `l` is in the history but not in the repository.
+/// Builds a volume and a repository listing from `words`. Each word is a letter followed by the
+/// snapshot's time in seconds: `k` is in the history, `u` only has the volume's id, `f` belongs to
+/// another volume, and `l` is in the history but not in the repository.
 fn world(words: &str) -> (Volume, Vec<ListedBackup>) {
     let mut volume = Volume::new(OWN, "db".to_owned(), NodeId::from_bits(1));
     let mut listed = Vec::new();
@@ -38,7 +39,7 @@ fn backup(word: &str) -> ListedBackup {
     }
 }
 
-/// The word of the chosen snapshot, `ask` or `none`.
+/// Returns the word that describes the chosen snapshot, or else `ask` or `none`.
 fn choose(
     volume: Option<&Volume>,
     listed: &[ListedBackup],

@@ -15,11 +15,11 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Where data is on its node.
+/// The location of data on its node.
 #[derive(Clone, Copy)]
 pub(super) enum DataSource<'a> {
     Path(&'a str),
-    /// `is_directory`: the volume is a data directory of the project.
+    /// A named volume. `is_directory` is true if it is a data directory of the project.
     Volume {
         name: &'a str,
         is_directory: bool,
@@ -27,7 +27,7 @@ pub(super) enum DataSource<'a> {
     Anonymous(&'a AnonymousVolume),
 }
 
-/// Data that the tasks of `spec` would not get.
+/// Existing data that the tasks of `spec` would no longer mount.
 pub(super) struct LeftData<'a> {
     pub(super) spec: &'a ServiceSpec,
     pub(super) source: DataSource<'a>,
@@ -43,7 +43,8 @@ pub(super) struct LeftData<'a> {
 pub(super) fn of_service<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
     let Some(stored) = state.service_by_name(&spec.name) else { return Vec::new() };
     let mut all = mounted(state, stored, spec);
-    // `project_paths` checks a path that an uploaded bind mount replaces.
+    // Skip a path that is replaced by an uploaded bind mount, because `project_paths` checks that
+    // case.
     let files = &spec.task.container.image_mounts;
     all.retain(|left| {
         matches!(left.source, DataSource::Volume { is_directory: false, .. })
@@ -152,14 +153,15 @@ pub(super) fn holders(state: &State, name: &str) -> BTreeSet<NodeId> {
         Some(((start, _), (_, end))) => known.starts_with(start) && known.ends_with(end),
         None => known == name,
     };
-    // An adoption that has failed leaves a record without data.
+    // Ignore volumes that never received data, such as the record that a failed adoption leaves
+    // behind.
     let filled = state
         .volumes()
         .filter(|it| it.epoch > 1 || !it.status.awaits_data || it.status.operation.is_some());
     filled.filter(|volume| matches(&volume.name)).map(|volume| volume.node_id).collect()
 }
 
-/// The volumes that a service of this name has had.
+/// Returns the volumes that a service with this name has used in the past.
 pub(super) fn once_used<'a>(
     state: &'a State,
     spec: &'a ServiceSpec,
@@ -168,7 +170,7 @@ pub(super) fn once_used<'a>(
     all.filter(move |volume| volume.used_by.iter().any(|slot| slot.service == spec.name))
 }
 
-/// The directory of the project that the mount's volume stands for.
+/// Returns the project directory that the mount's volume represents, if any.
 pub(super) fn directory_of(mount: &Mount) -> Option<&str> {
     let MountKind::Volume { labels, .. } = &mount.kind else { return None };
     labels.get(PATH_LABEL).map(String::as_str)
@@ -222,7 +224,7 @@ impl<'a> LeftData<'a> {
                 "to keep that data, deploy with --ignore-existing-data, and then run `{adoption}`"
             ),
             (DataSource::Anonymous(_), None) => {
-                "mount a named volume, which can adopt it".to_owned()
+                "mount a named volume, which can then adopt the data".to_owned()
             }
         };
         format!("{}: {way_out}", self.loss(state, answers))
@@ -308,7 +310,7 @@ impl<'a> DataSource<'a> {
     }
 }
 
-/// The binds and named volumes that `stored` can write, and `spec` lacks.
+/// Returns the writable bind mounts and named volumes of `stored` that `spec` does not mount.
 fn mounted<'a>(state: &State, stored: &'a Service, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
     let task = &stored.spec.task;
     let written =
@@ -342,7 +344,7 @@ fn before_removal<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'
     left.filter(|left| !left.nodes.is_empty()).collect()
 }
 
-/// The volume, if `spec` binds the path that it was copied from.
+/// Returns the volume if it was adopted from a host path that `spec` bind-mounts.
 fn adopted_from_bind<'a>(volume: &'a Volume, spec: &'a ServiceSpec) -> Option<LeftData<'a>> {
     let last = volume.status.last_operation.as_ref()?;
     let VolumeSource::Local(LocalData::Directory(path)) = &last.source else { return None };

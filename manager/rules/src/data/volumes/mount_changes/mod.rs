@@ -77,7 +77,8 @@ impl<'a> MountChanges<'a> {
             return Ok(());
         }
         Err(Failure::precondition(format!(
-            "{}\nTo start without that data, which stays where it is, add --ignore-existing-data.",
+            "{}\nTo start without that data, add --ignore-existing-data. The data stays where it \
+             is.",
             lines.join("\n")
         )))
     }
@@ -90,7 +91,8 @@ impl<'a> MountChanges<'a> {
         let moved = self.moved.iter().filter(|left| !unchanged.contains(&left.spec.name));
         let lost = lost.map(|left| (left, left.refusal(self.state, answers)));
         let moved = moved.map(|left| {
-            let advice = "keep its target, its `subpath` and `PGDATA`, or move the files first";
+            let advice = "keep the mount's target, its `subpath` and `PGDATA` unchanged, or move \
+                 the files first";
             (left, format!("{}: {advice}", left.loss(self.state, answers)))
         });
         let losses = lost.chain(moved).map(|(left, text)| Loss {
@@ -117,7 +119,8 @@ impl<'a> MountChanges<'a> {
         }
         let Some(new) = left.successor else { return self.is_lost_without_successor(left) };
         match (left.source, &new.kind) {
-            // A renamed volume stops only a client that can prompt its user: see `losses`.
+            // A renamed volume is only an obstacle for a client that can prompt its user; see
+            // `losses`.
             (DataSource::Volume { is_directory: false, .. }, MountKind::Volume { .. })
                 if directory_of(new).is_none() =>
             {
@@ -153,8 +156,9 @@ impl<'a> MountChanges<'a> {
             && left::once_used(self.state, left.spec).any(|it| it.name == name && !is_refilled(it))
     }
 
-    /// If a mount is simply removed, the image's `VOLUME` may replace it. A user who deletes a line
-    /// from the file knows that the mount is gone, but a user who rolls back may not.
+    /// Whether the data is lost although no other mount replaces it. If a mount is simply removed,
+    /// the image's `VOLUME` may replace it. A user who deletes a line from the file knows that the
+    /// mount is gone, but a user who rolls back may not.
     fn is_lost_without_successor(&self, left: &LeftData<'_>) -> bool {
         if let DataSource::Anonymous(volume) = left.source {
             return volume.has_data;
@@ -174,7 +178,7 @@ pub(crate) fn check_rollback(state: &State, spec: &ServiceSpec) -> Result<(), Fa
     };
     left::of_service(state, spec).into_iter().find(is_lost).map_or(Ok(()), |left| {
         Err(Failure::precondition(format!(
-            "{}. If you mean that, use `shoal stack rollback --ignore-existing-data`, or \
+            "{}. If this is intended, use `shoal stack rollback --ignore-existing-data`, or \
              `shoal svc update --mount-rm`",
             left.loss(state, &PathAnswers::new())
         )))
@@ -202,7 +206,7 @@ fn refuse_earlier_data(state: &State, spec: &ServiceSpec) -> Result<(), Failure>
     let by_stack =
         stack.map(|stack| format!("`shoal stack rollback --include {name} {stack}`, or "));
     Err(Failure::precondition(format!(
-        "{}, and serve older data. If you mean that, use {}`shoal svc update` with the earlier \
+        "{}, and serve older data. If this is intended, use {}`shoal svc update` with the earlier \
          `--image` and `--mount-add`",
         left.loss(state, &answers),
         by_stack.unwrap_or_default()

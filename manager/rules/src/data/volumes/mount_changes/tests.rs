@@ -1,5 +1,5 @@
-//! One node, whose paths have files unless they are called `/empty`. The cluster knows the volumes
-//! `known` and `./known`. The image has a `VOLUME` at `/image`.
+//! These tests use one node, on which every path except `/empty` contains files. The cluster knows
+//! the volumes `known` and `./known`. The image has a `VOLUME` at `/image`.
 
 use super::{MountChanges, check_rollback};
 use crate::data::path_reports::PathQuestions;
@@ -78,7 +78,8 @@ fn is_refused(history: &[&str], new: &ServiceSpec, is_rollback: bool) -> bool {
     changes.check(&[], &answers.collect()).is_err()
 }
 
-/// The service has had a task with each of these mounts. No write has been reported yet.
+/// Builds a cluster whose service has had one task for each set of mounts in `history`. No write
+/// has been reported yet.
 fn cluster(history: &[&str]) -> State {
     let node_id = NodeId::from_bits(1);
     let service = |mounts: &str| testing::service(ServiceId::from_bits(1), spec(mounts));
@@ -105,7 +106,7 @@ fn cluster(history: &[&str]) -> State {
     State::unchecked(all)
 }
 
-/// The mounts are in Compose's short syntax, with spaces between them.
+/// Builds a spec from space-separated mounts in Compose's short syntax.
 fn spec(mounts: &str) -> ServiceSpec {
     let pairs: Vec<_> = mounts.split(' ').filter_map(|mount| mount.split_once(':')).collect();
     let mut spec = testing::mounting("shop_db", &pairs);

@@ -1,4 +1,4 @@
-//! Which copy a failover takes, and when the leader may start one automatically.
+//! Tests which copy a failover uses, and when the leader may start a failover automatically.
 
 use super::fixture::{NOW, armed, bound, in_use, node, state_with, user, volume, with, with_btrfs};
 use crate::data::volumes::changes::operation;
@@ -37,7 +37,8 @@ fn a_copy_may_be_as_old_as_its_limit_when_the_fence_ends() {
         let data = armed(60, &[(2, age_s), (3, age_s)]);
         automatic(&in_use(&data), &data, NOW).map(drop)
     };
-    // The fence takes 16 s. Two copies with the same fault give one reason.
+    // Fencing takes 16 s, so with a limit of 60 s a copy may be at most 44 s old. Two copies with
+    // the same problem produce a single reason.
     let reasons = vec![NoFailover::CopyTooOld { name: "data".to_owned() }];
     assert_eq!([44, 45].map(outcome), [Ok(()), Err(NoFailover::NoUsableCopy { reasons })]);
 }
@@ -45,8 +46,8 @@ fn a_copy_may_be_as_old_as_its_limit_when_the_fence_ends() {
 #[test]
 fn the_wait_for_the_fence_grows_when_heartbeats_slow_down() {
     let data = armed(10, &[(2, 1)]);
-    // With a slowdown of two, these are 30 s of the fence, 1 s of margin, and 3 s more of the down
-    // limit.
+    // With a slowdown of two, the wait is 30 s of fencing timeout, 1 s of margin, and 3 s of extra
+    // node timeout.
     for (slowdown, wait_s) in [(1, 16), (2, 34)] {
         let cluster = Cluster { slowdown, ..testing::cluster(ClusterSpec::default()) };
         let state = with(&in_use(&data), Entity::Cluster(Arc::new(cluster)));

@@ -26,7 +26,8 @@ pub(super) fn bound(volume: Volume) -> Volume {
     Volume { bound_slots: [SLOT].into(), ..volume }
 }
 
-/// `data` on node 1 with automatic failover. Each copy is given by its node and its age in seconds.
+/// Returns the volume `data` on node 1, with automatic failover. Each standby copy is given by its
+/// node and its age in seconds.
 pub(super) fn armed(within_s: u64, copies: &[(u128, i64)]) -> Volume {
     let mut data = bound(volume(1, "data", 1));
     data.policy.copies = Some(CopyPolicy {
@@ -84,7 +85,7 @@ pub(super) fn in_use(volume: &Volume) -> State {
     state_with(&[volume], &[&user(&[volume])])
 }
 
-/// Three workers and the service `web`, with these objects.
+/// Builds a state with three workers, the service `web`, and these volumes and tasks.
 pub(super) fn state_with(volumes: &[&Volume], tasks: &[&Task]) -> State {
     let mut all = vec![
         Entity::Cluster(Arc::new(testing::cluster(ClusterSpec::default()))),

@@ -1,4 +1,4 @@
-//! The rules about data, each at its edge, in states that are made by hand.
+//! Tests the boundary cases of the rules about data, in hand-built states.
 
 mod failover;
 mod fixture;

@@ -1,4 +1,4 @@
-//! The refusals that keep a user's request from losing data.
+//! Tests the refusals that keep a user's request from losing data.
 
 use super::fixture::{NOW, armed, in_use, node, state_with, with, with_btrfs};
 use crate::data::volumes::changes::operation;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 fn data_is_replaced_only_if_what_the_user_says_of_its_holder_can_be_true() {
     for (source, holder, is_said_off, refusal) in [
         (DataSource::Holder, NodeState::Ready, false, None),
-        (DataSource::Holder, NodeState::Down, true, Some("does not answer")),
-        (DataSource::Copy, NodeState::Ready, false, Some("has newer data than any copy")),
+        (DataSource::Holder, NodeState::Down, true, Some("does not respond")),
+        (DataSource::Copy, NodeState::Ready, false, Some("has newer data than any standby copy")),
         (DataSource::Copy, NodeState::Down, false, Some("may still be running")),
         (DataSource::Copy, NodeState::Down, true, None),
         (DataSource::Empty, NodeState::Ready, false, None),
@@ -77,7 +77,8 @@ fn check(outcome: Result<(), Failure>, refusal: Option<&str>) {
     }
 }
 
-/// A volume on node 1 with a copy on node 2, and perhaps at this step of a move.
+/// Returns a volume on node 1 with a copy on node 2. If `step` is given, the volume is at that step
+/// of a move to node 2.
 fn data(step: Option<Step>) -> Volume {
     let mut data = Volume { materialized: true, ..armed(60, &[(2, 1)]) };
     let begun = operation(OperationId::from_bits(1), DataSource::Holder, node(2), NOW);

@@ -20,7 +20,7 @@ const NAME_CHARS_MAX: usize = 253;
 /// change needs to propagate.
 const CACHED_MEMORY: Duration = Duration::from_secs(60);
 
-/// What the provider has for a name.
+/// The records that the DNS provider has for a name.
 #[derive(Debug, Clone, Default)]
 pub struct Found {
     pub records: Vec<Record>,
@@ -31,9 +31,9 @@ pub struct Found {
 /// The desired state of a name.
 #[derive(Debug, Clone)]
 pub struct Goal {
-    /// `None`: the cluster's records are to be removed.
+    /// The desired records, or `None` if the cluster's records are to be removed.
     pub target: Option<Target>,
-    /// The target's TTL, or the provider's shortest.
+    /// The target's TTL, or the provider's minimum TTL.
     pub ttl: Duration,
     /// All addresses of the cluster.
     pub own: BTreeSet<IpAddr>,
@@ -42,7 +42,7 @@ pub struct Goal {
     pub wildcard_leads_here: bool,
 }
 
-/// The change of one name. The additions come first.
+/// The planned record edits for one name. Additions come first.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
     pub add: Vec<Record>,
@@ -111,7 +111,8 @@ pub fn plan(name: &DnsName, goal: &Goal, found: &Found) -> Plan {
     }
 }
 
-/// The addresses that a name should have, if it has the `present` ones.
+/// Returns the addresses that a name should have, given that it currently has the `present`
+/// addresses.
 fn wanted(goal: &Goal, present: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     let Some(target) = &goal.target else { return BTreeSet::new() };
     let stays =
@@ -150,12 +151,12 @@ fn address_of(record: &Record) -> Option<IpAddr> {
 }
 
 impl Plan {
-    /// The plan for a name that none of the provider's zones holds.
+    /// Returns the plan for a name that is in none of the provider's zones.
     pub fn outside(target: Option<Target>) -> Self {
         Self { obstacle: Some(Obstacle::NoZone), target, adopts: true, ..Self::default() }
     }
 
-    /// Whether the provider has anything to do.
+    /// Whether the plan has any edits to send to the provider.
     pub fn has_edits(&self) -> bool {
         !self.add.is_empty() || !self.remove.is_empty()
     }

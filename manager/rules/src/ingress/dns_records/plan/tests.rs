@@ -1,4 +1,4 @@
-//! The plan of a name, on examples and on generated records.
+//! Tests the plan for a name with examples and with generated records.
 
 use super::*;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ const TTL: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 const NOW: Timestamp = Timestamp::from_seconds(1_000);
 
-/// The addresses of the cluster. `OTHERS` has those of somebody else.
+/// The cluster's own addresses. `OTHERS` has addresses that don't belong to the cluster.
 const OWN: &str = "1.0.0.1 1.0.0.2 1.0.0.3 1::1 1::2";
 const OTHERS: &str = "9.0.0.1 9.0.0.2 9::1";
 
@@ -15,7 +15,8 @@ fn addresses(text: &str) -> BTreeSet<IpAddr> {
     text.split_whitespace().map(|word| word.parse().unwrap()).collect()
 }
 
-/// A word is an address, `txt`, or the end of an alias.
+/// Parses one record from each word: an address, `txt` for a text record, or else the target of an
+/// alias.
 fn records(text: &str) -> Vec<Record> {
     let data = |word: &str| match word.parse() {
         Ok(address) => RecordData::Address(address),
@@ -46,7 +47,8 @@ fn found(text: &str) -> Found {
     Found { records: records(text), wildcard: None }
 }
 
-/// `expected` has a word for each edit, and ends with `!` if there is an obstacle.
+/// Checks the plan for a name. `expected` has a word for each edit, and ends with `!` if there is
+/// an obstacle.
 #[track_caller]
 fn check(name: &DnsName, goal: &Goal, found: &Found, expected: &str) {
     let plan = plan(name, goal, found);
@@ -113,7 +115,8 @@ fn the_longer_life_of_an_earlier_record_is_remembered() {
     assert_eq!(Vec::from_iter(name.cached_until.into_values()), [NOW.plus(HOUR), NOW.plus(TTL)]);
 }
 
-/// One attempt of a leader that dies after `steps` writes to the store and to the provider.
+/// Simulates one attempt by a leader that crashes after `steps` writes to the store and the
+/// provider.
 fn attempt(name: &mut DnsName, goal: &Goal, zone: &mut Vec<Record>, steps: usize) {
     let plan = plan(name, goal, &Found { records: zone.clone(), wildcard: None });
     let mut steps = 0..steps;

@@ -1,4 +1,4 @@
-//! Finds what happened to the task of a request.
+//! Determines what happened to the task that handled a failed request.
 //!
 //! The store drops a task soon after it ends, so the facts come from the event journals. Events
 //! contain no program output, so a task's fate can be shown to a viewer.
@@ -31,7 +31,7 @@ const START_MAX: Duration = Duration::from_secs(60);
 const ACTIONS: &str =
     "running ready unready crashed exited complete failed rejected stopping oom update";
 
-/// Why a task did not serve.
+/// The reason why a task was not serving requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     OutOfMemory(Shortage),
@@ -53,10 +53,10 @@ pub(super) enum Fate {
 /// report appears only once.
 type Timeline<T> = BTreeMap<Timestamp, T>;
 
-/// The past of some services' tasks, and of all nodes.
+/// The event history of all nodes, and of the tasks of selected services.
 #[derive(Default)]
 pub(super) struct Fates {
-    /// By name.
+    /// The history of each service, keyed by name.
     services: BTreeMap<String, ServicePast>,
     tasks: BTreeMap<TaskId, TaskPast>,
     /// Out-of-memory kills, keyed by the reporting node and the task, because a node is trusted
@@ -79,8 +79,8 @@ struct TaskPast {
     /// the same name.
     service_id: Option<ServiceId>,
     node_id: Option<NodeId>,
-    /// The task's changes over time: a fate where it stopped serving, and `None` where it began to
-    /// serve.
+    /// The task's state changes over time: a `Fate` when it stopped serving, and `None` when it
+    /// began to serve.
     turns: Timeline<Option<Fate>>,
 }
 
@@ -97,7 +97,7 @@ pub(super) fn query(records: &[FailedRequest]) -> Option<Query> {
     Some(Query { since: Some(since), filters, ..Query::default() })
 }
 
-/// When the request got its answer, or failed.
+/// Returns the time at which the request completed or failed.
 pub(super) fn end_of(record: &FailedRequest) -> Timestamp {
     record.at.plus(Duration::from_millis(record.duration_ms))
 }
@@ -106,7 +106,7 @@ pub(super) fn before(time: Timestamp, span: Duration) -> Timestamp {
     Timestamp(time.0.saturating_sub(Timestamp::from_unix(span).0))
 }
 
-/// What explains a request.
+/// The task event that explains a failed request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Finding {
     pub(super) task_id: TaskId,
@@ -238,7 +238,8 @@ impl Fates {
         let (at, fate) = turns
             .filter_map(|(at, turn)| Some((*at, (*turn)?)))
             .filter(|(at, fate)| match fate {
-                // A task that hangs fails its checks only later.
+                // A hung task fails its health checks only after the request has timed out, so a
+                // later failure counts too.
                 Fate::Unhealthy if matches!(record.cause, Cause::TimedOut | Cause::GaveUp) => true,
                 Fate::Stopped => *at <= end,
                 _ => *at <= end.plus(SKEW),
@@ -285,7 +286,7 @@ impl Fates {
         is_current.then_some(last)
     }
 
-    /// Says why the managers have stopped a task, where the events show that.
+    /// Refines `fate` with the reason why the managers stopped the task, if the events show one.
     fn with_motive(&self, service: &str, task: &TaskPast, at: Timestamp, fate: Fate) -> Fate {
         let holds = |timeline: Option<&Timeline<bool>>| {
             true_within(timeline, before(at, SKEW), at).is_some()

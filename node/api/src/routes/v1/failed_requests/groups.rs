@@ -10,7 +10,7 @@ use shoal_wire::v1::failed_requests as wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How much of a log is shown before a request and after it.
+/// The time span of log lines that is shown before and after a request.
 const LOG_MARGIN: Duration = Duration::from_secs(5);
 
 /// If more than this many paths have each failed once, they are merged into the group of
@@ -18,7 +18,7 @@ const LOG_MARGIN: Duration = Duration::from_secs(5);
 const SINGLE_PATHS_MAX: usize = 10;
 const ANY_PATH: &str = "/**";
 
-/// All that an answer needs beside the records.
+/// The context, other than the records, that is needed to build the response.
 pub(super) struct Report<'a> {
     pub(super) sight: &'a Sight,
     pub(super) fates: &'a Fates,
@@ -28,7 +28,8 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// `records` come newest first, and have only what the caller may see.
+    /// Groups the records and builds the response. `records` must be sorted newest first, and
+    /// already redacted for the caller.
     pub(super) fn write(&self, records: &[FailedRequest]) -> wire::FailedRequests {
         let mut groups: Vec<wire::RequestGroup> = Vec::new();
         let mut places = BTreeMap::new();

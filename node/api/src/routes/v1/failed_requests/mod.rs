@@ -1,11 +1,11 @@
-//! The failed and very slow requests of all nodes, with their reasons.
+//! Lists the failed and very slow requests from all nodes' proxies, with the reason for each.
 //!
 //! * `sight` decides which services' requests and paths the caller may see.
 //! * `fates` finds in the events what happened to the task of a request.
 //! * `reason` puts that into words, together with what the proxy saw.
 //! * `groups` writes the answer.
 //!
-//! Those four are pure. This file asks the leader and the nodes.
+//! Those four modules do no I/O. This module queries the leader and the nodes.
 
 mod fates;
 mod groups;
@@ -48,7 +48,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![v1(&FAILED_REQUESTS, ReadSensitive.viewer(), list)]
 }
 
-/// Every node is asked, because any may have been an ingress node earlier in the week.
+/// Lists the failed requests. Every node is queried, because any of them may have been an ingress
+/// node during the past week.
 async fn list(api: Api, call: V1<RequestsQuery>) -> ApiResult<FailedRequests> {
     let query = call.query;
     let question = read_query(&query)?;
@@ -68,7 +69,7 @@ async fn list(api: Api, call: V1<RequestsQuery>) -> ApiResult<FailedRequests> {
             Err(err) => silent_nodes.push(peers::silent(Some(node.id), node.display_name(), &err)),
         }
     }
-    // A path that was just hidden no longer matches a filter.
+    // Filter again, because a record whose path was just redacted must not match a path filter.
     records.retain(|record| question.wants(record));
     let records = thin(records, ANSWER_RECORDS_MAX);
     let fates = read_fates(&api, &answering, &records).await?;
@@ -106,7 +107,7 @@ fn read_query(query: &RequestsQuery) -> ApiResult<ReadFailedRequests> {
     })
 }
 
-/// The services that the query means. The leader leaves out those that the caller does not see.
+/// Returns the services that the query selects. The leader omits those that the caller may not see.
 async fn services(api: &Api, query: &RequestsQuery) -> ApiResult<Vec<Service>> {
     let views = match &query.service {
         Some(name) => vec![cluster::service(api, name).await?],
@@ -122,7 +123,8 @@ async fn services(api: &Api, query: &RequestsQuery) -> ApiResult<Vec<Service>> {
     Ok(services)
 }
 
-/// Every manager is queried, because a manager has no events for the time during which it was down.
+/// Reads the task and node events that explain `records`. Every manager is queried, because a
+/// manager has no events for the time during which it was down.
 async fn read_fates(api: &Api, nodes: &[&Node], records: &[FailedRequest]) -> ApiResult<Fates> {
     let mut fates = Fates::new(records);
     let Some(query) = fates::query(records) else { return Ok(fates) };

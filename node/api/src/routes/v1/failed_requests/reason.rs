@@ -1,10 +1,10 @@
-//! The reason of a request in words.
+//! Describes in words why a request failed.
 
 use super::fates::{Fate, Finding, end_of};
 use shoal_model::route::failed_requests::{Cause, FailedRequest, Kind};
 use std::time::Duration;
 
-/// A task that ends later than this after the request may have ended for another cause.
+/// If a task ends more than this long after a request, the two events may have different causes.
 const SAME_MOMENT: Duration = Duration::from_millis(250);
 
 /// Describes what the proxy observed, or its cause if the task's fate is known.
@@ -30,20 +30,20 @@ fn seen(record: &FailedRequest) -> &'static str {
         Cause::TaskAnswered if record.kind() == Kind::Refused => {
             "the task itself refused the request"
         }
-        Cause::TaskAnswered => "the task itself answered with this error",
-        Cause::Slow => "the task answered slowly",
-        Cause::Held => "the request had to wait until a task could take it",
+        Cause::TaskAnswered => "the task itself responded with this error",
+        Cause::Slow => "the task responded slowly",
+        Cause::Held => "the request had to wait until a task could accept it",
         Cause::NoTask => "no task was ready",
         Cause::Stopped => "the service was scaled to zero",
         Cause::ConnectionRefused => "the task accepted no connection on the route's port",
         Cause::Unreachable => "the task could not be reached over the network",
-        Cause::ConnectionClosed => "the task closed the connection without an answer",
-        Cause::InvalidAnswer => "the task's answer was not valid HTTP",
-        Cause::TimedOut => "the task did not answer in time",
-        Cause::BrokenBody => "the task broke off in the middle of its answer",
+        Cause::ConnectionClosed => "the task closed the connection without a response",
+        Cause::InvalidAnswer => "the task's response was not valid HTTP",
+        Cause::TimedOut => "the task did not respond in time",
+        Cause::BrokenBody => "the task aborted its response partway through",
         Cause::GaveUp => "the client gave up waiting for the task",
         Cause::ProxyExhausted => {
-            "the ingress node had no port, file or memory left for a connection"
+            "the ingress node had no port, file descriptor or memory left for a connection"
         }
         Cause::LoginUnavailable => "the route's login could not be checked",
         Cause::BrokenRoute => "the proxy could not use one of the route's options",
@@ -55,7 +55,7 @@ fn seen(record: &FailedRequest) -> &'static str {
     }
 }
 
-/// The rest of a sentence whose subject is the task.
+/// Describes `fate` as a phrase that follows "the task", such as "exited with code 0".
 fn told(fate: Fate) -> String {
     match fate {
         Fate::OutOfMemory(it) => format!("was killed for lack of memory ({})", it.clause()),
@@ -70,7 +70,7 @@ fn told(fate: Fate) -> String {
         Fate::Unhealthy => "was stopped because it was unhealthy".to_owned(),
         Fate::Unready => "was failing its health check or readiness probe".to_owned(),
         Fate::FilledDisk => "was stopped because it was filling the disk".to_owned(),
-        Fate::Interrupted => "was interrupted by its node, as at a reboot".to_owned(),
+        Fate::Interrupted => "was interrupted by its node, for example by a reboot".to_owned(),
         Fate::NotStarted => "could not be started".to_owned(),
         Fate::NodeDown => "was on a node that went down".to_owned(),
         Fate::Released => "was stopped for a release".to_owned(),

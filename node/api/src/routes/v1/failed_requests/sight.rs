@@ -10,7 +10,7 @@ use shoal_model::route::failed_requests::{FailedRequest, ReadFailedRequests};
 use shoal_model::{Service, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one caller gets in one query.
+/// The services and paths that one caller may see in one query.
 pub(super) struct Sight {
     services: BTreeMap<ServiceId, SeenService>,
     has_removed: bool,
@@ -50,8 +50,8 @@ impl Sight {
             self.services.iter().filter(|(_, it)| it.shows_paths || question.path.is_none());
         let ids: BTreeSet<ServiceId> = searched.map(|(id, _)| *id).collect();
         if ids.is_empty() && !self.services.is_empty() {
-            let text = "permission denied: only the stack's deployers and admins see paths: leave \
-                        out `path`";
+            let text = "permission denied: only the stack's deployers and admins can see request \
+                 paths: leave out `path`";
             return Err(ApiError::new(StatusCode::FORBIDDEN, text));
         }
         Ok(ReadFailedRequests { services: (!self.has_removed).then_some(ids), ..question })

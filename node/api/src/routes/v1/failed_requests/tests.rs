@@ -1,4 +1,5 @@
-//! The reasons of requests, from made-up events, and who sees their paths.
+//! Tests of the reasons derived for failed requests from synthetic events, and of who may see
+//! request paths.
 
 use super::fates::Fates;
 use super::groups::Report;
@@ -19,13 +20,13 @@ fn a_broken_connection_is_explained_by_the_end_of_its_task() {
     let closed = |events, expected| check(Cause::ConnectionClosed, events, expected);
     closed("110 container oom, 110 task crashed exitCode=137 oom=true", "task was killed for lack");
     closed("110 task crashed exitCode=3, 112 task crashed exitCode=4", "exit code 3");
-    closed("111 task crashed oom=true", "without an answer, and shortly afterwards it was killed");
+    closed("111 task crashed oom=true", "a response, and shortly afterwards it was killed");
     closed("111 task crashed exitCode=3, 112 task failed", "exit code 3");
     closed("900 task crashed exitCode=3 exitedAt=1970-01-01T00:01:50Z", "exit code 3");
     closed("109 task unready, 110 task crashed unhealthy=true", "it was unhealthy");
     closed("112 container oom, 130 task crashed unhealthy=true", "had a process killed");
     check(Cause::GaveUp, "130 task crashed unhealthy=true", "it was unhealthy");
-    closed("114 container oom shortage=server", "process killed for lack of memory (its server");
+    closed("114 container oom shortage=server", "process killed for lack of memory (its node");
     closed("50 service update updatestate.new=updating, 101 task stopping", "for a release");
     closed("101 node update availability.new=drain, 101 task stopping", "node was drained");
     closed("50 service update updatestate.new=completed, 101 task stopping", "told to stop");
@@ -129,7 +130,7 @@ fn explained(record: &FailedRequest, events: &str) -> String {
     reason::of(record, fates.explain(record))
 }
 
-/// It lasts from second 100 to second 110.
+/// Returns a failed request that starts at second 100 and ends at second 110.
 fn request(cause: Cause) -> FailedRequest {
     FailedRequest {
         at: Timestamp::from_seconds(100),
