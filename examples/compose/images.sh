@@ -2,7 +2,7 @@
 # images.sh NAME…: makes the images `example/NAME` from this machine's Debian packages. No registry is needed.
 # Each needs busybox-static, and the packages that its function below names.
 #
-# The names `python:3.13-slim` and `postgres:17` make stand-ins for those official images, with the same users and paths, but
+# The names `python:3.15-slim` and `postgres:17` make stand-ins for those official images, with the same users and paths, but
 # with this machine's versions of the programs. They need root. Use them only in a playground: a cluster prefers them to the real ones.
 set -eu
 root=$(mktemp -d)

@@ -1,5 +1,6 @@
-FROM python:3.13-slim
-ENV PYTHONUNBUFFERED=1
+FROM python:3.15-slim
+# gunicorn creates its control socket in the home directory, which the user `nobody` lacks.
+ENV PYTHONUNBUFFERED=1 HOME=/tmp
 WORKDIR /app
 
 # The libraries come first, so that a change of the code does not install them again.

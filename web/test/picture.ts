@@ -36,7 +36,7 @@ const git = (...words: string[]) => execFileSync("git", ["-C", project, ...words
 /** Deploys from a git repository, so that the release has a commit. */
 async function deployShop() {
   const images = `${repository}examples/compose/images.sh`;
-  execFileSync("sh", [images, "python:3.13-slim", "postgres:17"]);
+  execFileSync("sh", [images, "python:3.15-slim", "postgres:17"]);
   cpSync(`${repository}examples/shop`, project, { recursive: true });
   writeFileSync(
     `${project}/.env`,

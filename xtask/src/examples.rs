@@ -9,19 +9,24 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-const NODEJS_VERSION: &str = "24.16.0";
+const PYTHON_VERSION: &str = "3.15.1";
+const NODEJS_VERSION: &str = "26.10.0";
 
-/// The directory with the wheels of examples/django and of pip, for Debian's Python.
+/// The directory in which conda-forge's Python is installed. Debian's is too old for Django.
+pub(crate) fn python() -> Result<PathBuf> {
+    installation("python", PYTHON_VERSION, "python3")
+}
+
+/// The directory with the wheels of examples/django, for [`python`].
 pub(crate) fn django_packages() -> Result<PathBuf> {
     let source = root().join("examples/django/requirements.txt");
     let dir = root().canonicalize()?.join("target/django-packages");
     let downloaded = dir.join("downloaded.txt");
     if fs::read(&downloaded).ok() != Some(fs::read(&source)?) {
-        install(&[("python3-pip", "/usr/lib/python3/dist-packages/pip")])?;
         run(Command::new("rm").arg("-rf").arg(&dir))?;
-        let mut pip = Command::new("/usr/bin/python3");
+        let mut pip = Command::new(python()?.join("bin/python3"));
         pip.args(["-m", "pip", "download", "--quiet", "--only-binary", ":all:", "--dest"]);
-        run(pip.arg(&dir).args(["pip", "--requirement"]).arg(&source))?;
+        run(pip.arg(&dir).arg("--requirement").arg(&source))?;
         fs::copy(source, downloaded)?;
     }
     Ok(dir)
@@ -29,9 +34,14 @@ pub(crate) fn django_packages() -> Result<PathBuf> {
 
 /// The directory in which conda-forge's Node.js is installed. Debian's is too old for Next.js.
 pub(crate) fn nodejs() -> Result<PathBuf> {
-    let node = tools::from_conda_forge("nodejs", NODEJS_VERSION, "node");
-    let node = node.context("install micromamba, which downloads Node.js")?;
-    Ok(node.ancestors().nth(2).context("`node` is not in a `bin` directory")?.to_owned())
+    installation("nodejs", NODEJS_VERSION, "node")
+}
+
+/// Installs a package of conda-forge, and returns the directory that has `bin/PROGRAM`.
+fn installation(package: &str, version: &str, program: &str) -> Result<PathBuf> {
+    let path = tools::from_conda_forge(package, version, program);
+    let path = path.with_context(|| format!("install micromamba, which downloads {package}"))?;
+    Ok(path.ancestors().nth(2).context("the program is not in a `bin` directory")?.to_owned())
 }
 
 /// A cache of npm with the packages of examples/nextjs. No script of a package is run.

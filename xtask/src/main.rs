@@ -357,6 +357,7 @@ fn install_for_long() -> Result<Variables> {
     variables.extend(tools::rabbitmq().map(|path| ("SHOAL_RABBITMQ", path)));
     variables.push(("SHOAL_PORCUPINE", tools::porcupine()?));
     variables.push(("SHOAL_KEYCLOAK", providers::keycloak()?));
+    variables.push(("SHOAL_PYTHON", examples::python()?));
     variables.push(("SHOAL_DJANGO_PACKAGES", examples::django_packages()?));
     variables.push(("SHOAL_NODEJS", examples::nodejs()?));
     variables.push(("SHOAL_NEXTJS_PACKAGES", examples::nextjs_packages()?));

@@ -73,18 +73,34 @@ backups() {
 post() { status "$@" -H 'Origin: https://app.test' -F "csrfmiddlewaretoken=$(token)"; }
 token() { awk '$6 == "csrftoken" { print $7 }' "$LAPTOP/cookies"; }
 
+# `base_image INSTALLATION PROGRAM` makes the directory `base`: a root file system with an installation of conda-forge in /usr/local.
+base_image() {
+    mkdir -p base/{bin,etc,root,usr/bin,usr/local}
+    mkdir -m 1777 base/tmp
+    cp "$(command -v busybox)" base/bin/
+    base/bin/busybox --install base/bin
+    ln -s /bin/env base/usr/bin/env
+    printf '%s\n' root:x:0:0::/root:/bin/sh node:x:1000:1000::/home/node:/bin/sh nobody:x:65534:65534::/nonexistent:/bin/false >base/etc/passwd
+    printf '%s\n' root:x:0: node:x:1000: nogroup:x:65534: >base/etc/group
+    cp -a "$1/bin" "$1/lib" base/usr/local/
+    # The C library is this machine's. Native modules also load librt and libresolv.
+    # shellcheck disable=SC2046 # ldd lists several files.
+    cp -L --parents $(ldd "$1/bin/$2" | grep -v -F "$1" | grep -o '[[:space:]]/[^ ]*') /lib/*-linux-gnu/lib{rt.so.1,resolv.so.2} base
+}
+
+# `import_base NAME OPTION…` imports the directory `base` as an image.
+import_base() {
+    tar -C base --owner 0 --group 0 -c . | slow_shoal import -c 'ENV PATH=/usr/local/bin:/usr/bin:/bin' "${@:2}" - "$1"
+    rm -r base
+}
+
 django() {
-    image python:3.13-slim postgres:17
-    cp -r "${SHOAL_DJANGO_PACKAGES:?run this test with cargo xtask}" wheels
-    cp -L /usr/share/zoneinfo/UTC wheels/
-    cat >wheels/Dockerfile <<'END'
-FROM python:3.13-slim
-COPY *.whl /wheels/
-COPY UTC /usr/share/zoneinfo/
-ENV PATH=/usr/local/bin:/usr/bin:/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels PIP_COMPILE=0
-RUN rm -rf /bin/pip /usr/lib/python3/dist-packages /usr/lib/python3*/EXTERNALLY-MANAGED && python "$(echo /wheels/pip-*.whl)/pip" install pip
-END
-    slow_shoal build -q -t python:3.13-slim wheels
+    image postgres:17
+    base_image "${SHOAL_PYTHON:?run this test with cargo xtask}" python3
+    sed -i '1c #!/usr/local/bin/python3' base/usr/local/bin/pip
+    cp -r "$SHOAL_DJANGO_PACKAGES" base/wheels
+    cp -L --parents /usr/share/zoneinfo/UTC base
+    import_base python:3.15-slim -c 'ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels PIP_COMPILE=0 PYTHONTZPATH=/usr/share/zoneinfo'
     copy_example django
     deploy
     is nobody shoal svc exec web whoami
@@ -118,21 +134,9 @@ END
 
 nextjs() {
     image postgres:17
-    local node=${SHOAL_NODEJS:?run this test with cargo xtask}
-    mkdir -p node/{bin,etc,root,usr/bin,usr/local}
-    mkdir -m 1777 node/tmp
-    cp "$(command -v busybox)" node/bin/
-    node/bin/busybox --install node/bin
-    ln -s /bin/env node/usr/bin/env
-    printf '%s\n' root:x:0:0::/root:/bin/sh node:x:1000:1000::/home/node:/bin/sh >node/etc/passwd
-    printf '%s\n' root:x:0: node:x:1000: >node/etc/group
-    cp -a "$node/bin" "$node/lib" node/usr/local/
-    # The C library is this machine's. Next.js has native modules that also load librt.
-    # shellcheck disable=SC2046 # ldd lists several files.
-    cp -L --parents $(ldd "$node/bin/node" | grep -v -F "$node" | grep -o '[[:space:]]/[^ ]*') /lib/*-linux-gnu/librt.so.1 node
-    cp -r "$SHOAL_NEXTJS_PACKAGES" node/root/.npm
-    tar -C node --owner 0 --group 0 -c . | slow_shoal import -c 'ENV PATH=/usr/local/bin:/usr/bin:/bin' -c 'ENV npm_config_offline=true' - node:24-slim
-    rm -r node
+    base_image "${SHOAL_NODEJS:?run this test with cargo xtask}" node
+    cp -r "$SHOAL_NEXTJS_PACKAGES" base/root/.npm
+    import_base node:26-slim -c 'ENV npm_config_offline=true'
 
     copy_example nextjs
     # The password is `for-anna`.

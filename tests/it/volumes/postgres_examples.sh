@@ -130,7 +130,7 @@ one_table() {
 
 # The Compose file on the README's first screen, with the code of examples/shop beside it.
 readme() {
-    image python:3.13-slim postgres:17
+    image python:3.15-slim postgres:17
     cp -r "$examples/shop" shop
     # The README asks for no such file, and the Dockerfile has `COPY . .`.
     rm shop/.dockerignore
@@ -175,7 +175,7 @@ readme() {
 
 # The steps of "Change the password" in docs/guides/postgresql.md, on examples/shop, while a customer keeps ordering.
 password() {
-    image python:3.13-slim postgres:17
+    image python:3.15-slim postgres:17
     cp -r "$examples/shop" store
     printf '%s\n' DOMAIN=store.test DB_PASSWORD=first >store/.env
     deploy() { BACKUP_TO=$PWD/store-repository shoal deploy -c store/compose.yaml; }
