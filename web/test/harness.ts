@@ -96,8 +96,9 @@ export class Dashboard {
     const words = [...hostArguments(host), "ui", "--no-open", ...flags];
     const server = spawn(process.env.SHOAL!, words, { stdio: ["ignore", "pipe", "inherit"] });
     cleanups.push(() => server.kill());
-    const link = (await createInterface(server.stdout)[Symbol.asyncIterator]().next()).value;
-    assert.match(link ?? "`shoal ui` has ended", /^http:/);
+    const first = await createInterface(server.stdout)[Symbol.asyncIterator]().next();
+    const link = first.value ?? "`shoal ui` has ended";
+    assert.match(link, /^http:/);
     const dashboard = new Dashboard(await newPage(), link, () => server.kill());
     await dashboard.page.goto(link);
     return dashboard;

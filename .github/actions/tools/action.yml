@@ -12,7 +12,7 @@ runs:
     # For the dashboard and its linter.
     - uses: actions/setup-node@v6
       with:
-        node-version: 22
+        node-version: 26
     # nextest, Traefik, restic and the linters come from conda-forge.
     - uses: mamba-org/setup-micromamba@v2
       with:
