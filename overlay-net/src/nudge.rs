@@ -38,8 +38,8 @@ fn packet(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
 
 /// The internet checksum of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
-    !bytes.chunks_exact(2).fold(0, |sum: u16, pair| {
-        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes([pair[0], pair[1]]));
+    !bytes.as_chunks().0.iter().fold(0, |sum: u16, pair| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*pair));
         sum + u16::from(carry)
     })
 }

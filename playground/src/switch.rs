@@ -36,7 +36,7 @@ impl Switch {
         let path = dir.join("netns/switch");
         netns::create(path).await.map_err(|err| network("create the switch", err))?;
         let switch = Self::open(dir).await?;
-        let bridge = LinkBridge::new("br0").build();
+        let bridge = LinkBridge::new("br0").up().build();
         let made = switch.netlink.link().add(bridge).execute().await;
         made.map_err(|err| network("create the switch's bridge", err))?;
         Ok(switch)
@@ -72,8 +72,8 @@ impl Switch {
             .name("eth0".to_owned())
             .setns_by_fd(namespace.as_raw_fd())
             .build();
-        let pair = LinkMessageBuilder::<LinkVeth>::new(&port_name(host), "eth0")
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+        let pair = LinkMessageBuilder::<LinkVeth>::new(port_name(host), "eth0")
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
             .controller(bridge)
             .up()
             .build();
@@ -81,11 +81,11 @@ impl Switch {
         added.map_err(|err| network(&action, err))?;
         let inside = netns::connect_in(path).await.map_err(|err| network(&action, err))?;
         let eth0 = index_of(&inside, "eth0").await?;
-        let added = inside.address().add(eth0, IpAddr::V4(address), PREFIX_LEN).execute().await;
+        let added = inside.address().add_ip(eth0, IpAddr::V4(address), PREFIX_LEN).execute().await;
         added.map_err(|err| network(&action, err))?;
-        let up = LinkUnspec::new_with_index(eth0).up().build();
+        let up = LinkUnspec::new_with_ifindex(eth0).up().build();
         inside.link().set(up).execute().await.map_err(|err| network(&action, err))?;
-        let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(eth0).build();
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static().output_interface(eth0).build();
         inside.route().add(route).execute().await.map_err(|err| network(&action, err))?;
         self.settle(host).await
     }
@@ -97,7 +97,7 @@ impl Switch {
     /// When there is no such port.
     pub async fn set_cable(&self, host: &str, connected: bool) -> Result<(), PlaygroundError> {
         let port = index_of(&self.netlink, &port_name(host)).await?;
-        let link = LinkUnspec::new_with_index(port);
+        let link = LinkUnspec::new_with_ifindex(port);
         let link = if connected { link.up() } else { link.down() };
         let set = self.netlink.link().set(link.build()).execute().await;
         set.map_err(|err| {
@@ -143,7 +143,7 @@ fn port_name(host: &str) -> String {
 }
 
 async fn index_of(netlink: &Handle, name: &str) -> Result<u32, PlaygroundError> {
-    let mut found = netlink.link().get().match_name(name.to_owned()).execute();
+    let mut found = netlink.link().dump().match_name(name.to_owned()).execute();
     let link = found.try_next().await.map_err(|err| network(&format!("find `{name}`"), err))?;
     link.map(|link| link.header.index)
         .ok_or_else(|| PlaygroundError::State(format!("link `{name}` does not exist")))

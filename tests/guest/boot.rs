@@ -20,14 +20,12 @@ pub(crate) const PLAN_AFTERWARDS: &str = "/run/plan";
 const DEVICE_MODULES: &[&str] = &["loop", "tun"];
 
 pub(crate) fn main() -> Result<()> {
-    let outcome = prepare().and_then(|()| run());
-    if let Err(error) = &outcome {
+    if let Err(error) = prepare().and_then(|()| run()) {
         println!("guest: {error:#}");
     }
     // Syncs before the power goes off, so that the console's last lines get out.
     nix::unistd::sync();
-    reboot(RebootMode::RB_POWER_OFF).context("failed to switch off")?;
-    outcome
+    reboot(RebootMode::RB_POWER_OFF).context("failed to switch off")?
 }
 
 fn prepare() -> Result<()> {

@@ -6,7 +6,6 @@
 //! Each directory is an area, with its scripts beside its tests, and `harness` has what they share.
 //! A module `ci` or `long` in a test's path selects its test suite; docs/contributing/tests.md says
 //! how.
-#![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod clients;
 mod cluster;

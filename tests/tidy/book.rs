@@ -1,8 +1,6 @@
 //! Checks that the documentation's links resolve, that the book lists all of its pages, and that it
 //! describes the current version.
 
-#![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use crate::root;
 use std::path::{Path, PathBuf};
 

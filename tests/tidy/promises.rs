@@ -4,8 +4,6 @@
 //! `promised.txt` has those names. `SHOAL_UPDATE_GOLDEN=1 cargo xtask test released` adds the new
 //! ones, and removes none.
 
-#![expect(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use crate::root;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

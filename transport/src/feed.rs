@@ -10,7 +10,6 @@ use futures_util::stream::BoxStream;
 use shoal_backoff::Backoff;
 use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ pub trait Feed: Sync {
         &self,
         stream: RpcStream,
         has_received: &mut bool,
-    ) -> impl Future<Output = Result<Infallible, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<!, Self::Error>> + Send;
 }
 
 /// Keeps `feed` open with the current leader, until `leaders` ends. A new leader is called at once.
@@ -69,12 +68,8 @@ async fn next_change(leaders: &mut Leaders, current: Option<Leader>) -> Option<O
     }
 }
 
-async fn stay_with<F: Feed>(
-    feed: &F,
-    connector: &dyn Connector,
-    leader: Option<Leader>,
-) -> Infallible {
-    let Some(Leader { addr, expect }) = leader else { return std::future::pending().await };
+async fn stay_with<F: Feed>(feed: &F, connector: &dyn Connector, leader: Option<Leader>) -> ! {
+    let Some(Leader { addr, expect }) = leader else { std::future::pending::<!>().await };
     let mut backoff = Backoff::new(REOPEN_MIN, REOPEN_MAX);
     loop {
         let mut has_received = false;
@@ -125,7 +120,7 @@ mod tests {
         const METHOD: Method = Method::NetFeed;
         type Error = StreamError;
 
-        async fn exchange(&self, _: RpcStream, _: &mut bool) -> Result<Infallible, StreamError> {
+        async fn exchange(&self, _: RpcStream, _: &mut bool) -> Result<!, StreamError> {
             tokio::time::sleep(Duration::from_secs(60)).await;
             Err(StreamError::Truncated)
         }

@@ -12,7 +12,6 @@ use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use shoal_model::NodeRole;
 use shoal_model::rpc::Access;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -338,7 +337,7 @@ impl Server {
         connection: &Connection,
         caller: &Caller,
         on_call: &(dyn Fn() + Sync),
-    ) -> std::io::Result<Infallible> {
+    ) -> std::io::Result<!> {
         loop {
             let (send, recv) = connection.accept_bi().await?;
             on_call();

@@ -12,8 +12,8 @@ use std::env::consts::{ARCH, OS};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The version in `rust-toolchain.toml`.
-const RUST_VERSION: &str = concat!(env!("CARGO_PKG_RUST_VERSION"), ".0");
+/// The workspace's version of Rust. conda-forge takes it as a prefix, and picks the latest patch.
+const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 /// The version of cargo-zigbuild, whose package brings Zig with it.
 const ZIGBUILD_VERSION: &str = "0.24.0";
 

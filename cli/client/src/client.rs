@@ -188,11 +188,11 @@ impl Client {
     pub(crate) async fn attending<T>(&self, command: impl Future<Output = T>) -> T {
         let attend = async {
             match (&self.managers, self.target) {
-                (Some(managers), Target::Cluster) => return managers.attend().await,
+                (Some(managers), Target::Cluster) => managers.attend().await,
                 (Some(managers), Target::Machine) => managers.mind_home(&self.has_had_answer).await,
                 (Some(_), Target::Manager) | (None, _) => {}
             }
-            std::future::pending().await
+            std::future::pending::<!>().await
         };
         tokio::select! {
             biased;

@@ -141,10 +141,15 @@ impl CliError {
 
     /// Prints the message and returns the exit code.
     pub fn report(&self) -> ExitCode {
+        self.print();
+        self.exit_code()
+    }
+
+    /// Prints the message to standard error, unless it was printed already.
+    pub(crate) fn print(&self) {
         if let Some(text) = self.text() {
             eprintln!("shoal: {text}");
         }
-        self.exit_code()
     }
 
     /// Returns the exit code: 125 for a usage error, the stored code for `Exit` (such as a

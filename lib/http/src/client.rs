@@ -67,7 +67,7 @@ impl Client {
         proxies: Option<&Proxies>,
     ) -> Self {
         let proxies =
-            Arc::new(proxies.map_or_else(|| Matcher::builder().build(), Proxies::matcher));
+            Arc::new(proxies.map_or_else(|| Matcher::builder().build_lossy(), Proxies::matcher));
         let connector = Connector::new(reach, trust, identity, Arc::clone(&proxies));
         Self { pool: legacy::Client::builder(TokioExecutor::new()).build(connector), proxies }
     }

@@ -87,7 +87,7 @@ impl Connector {
         let stream = match self.proxies.intercept(&target) {
             Some(proxy) => {
                 self.reach.check_proxied(host).await?;
-                let proxies = Arc::new(Matcher::builder().build());
+                let proxies = Arc::new(Matcher::builder().build_lossy());
                 let mut direct = Self { proxies, reach: Reach::Anywhere, tls: self.tls.clone() };
                 if !is_https {
                     return Ok(Stream {

@@ -28,7 +28,12 @@ impl Proxies {
 
     pub(crate) fn matcher(&self) -> Matcher {
         let [http, https, except] = self.effective();
-        Matcher::builder().all(variable("ALL_PROXY")).http(http).https(https).no(except).build()
+        Matcher::builder()
+            .all(variable("ALL_PROXY"))
+            .http(http)
+            .https(https)
+            .no(except)
+            .build_lossy()
     }
 }
 

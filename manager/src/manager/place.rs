@@ -40,7 +40,7 @@ pub enum RaftJoinError {
     Refused {
         addr: SocketAddr,
         #[source]
-        err: CallError,
+        err: Box<CallError>,
     },
     /// No manager could decide in time.
     #[error("no leader has responded; one of the managers contacted was {addr}")]
@@ -49,7 +49,7 @@ pub enum RaftJoinError {
         addr: SocketAddr,
         /// The manager's answer.
         #[source]
-        err: CallError,
+        err: Box<CallError>,
     },
     /// The answer about this node was of another type.
     #[error("failed to look this node up")]
@@ -130,6 +130,7 @@ async fn call_leader<Req: Serialize + Sync, Resp: DeserializeOwned>(
         }
         let telling = failures.into_iter().max_by_key(|(_, err)| (is_not_now(err), is_final(err)));
         let (addr, err) = telling.ok_or(RaftJoinError::NobodyKnown)?;
+        let err = Box::new(err);
         if is_final(&err) {
             return Err(RaftJoinError::Refused { addr, err });
         }

@@ -24,7 +24,6 @@ use shoal_model::messages::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
 use shoal_transport::feed::Leaders;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -256,7 +255,7 @@ impl AgentHandle {
 
     /// Reports each exit immediately, so that a fenced task can be rescheduled without waiting for
     /// slower containers.
-    async fn keep_reporting_exits(&self) -> Infallible {
+    async fn keep_reporting_exits(&self) -> ! {
         // A container that has not run yet is treated as possibly running, because it may be
         // starting right now.
         let may_run = |phase: &ContainerPhase| !matches!(phase, ContainerPhase::Exited(_));

@@ -9,7 +9,6 @@ use crate::runtime::TaskRuntime;
 use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, Task};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -100,7 +99,7 @@ impl Lease {
     }
 
     /// Extends a container's fencing deadline after each lease renewal. Runs until dropped.
-    pub(crate) async fn extend(&self, runtime: &dyn TaskRuntime, id: ContainerId) -> Infallible {
+    pub(crate) async fn extend(&self, runtime: &dyn TaskRuntime, id: ContainerId) -> ! {
         let mut deadlines = self.subscribe();
         loop {
             let deadline = deadlines.borrow_and_update().map(|grant| grant.kill_at_ns);

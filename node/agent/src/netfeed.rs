@@ -23,7 +23,6 @@ use shoal_model::{TaskId, Version};
 use shoal_transport::feed::{Feed, follow_leader};
 use shoal_transport::{Connector, Expect, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -167,7 +166,7 @@ impl FeedLoop {
         }
     }
 
-    async fn try_relays(&self) -> Infallible {
+    async fn try_relays(&self) -> ! {
         loop {
             tokio::time::sleep(RELAY_PERIOD).await;
             // Iterate in reverse, because the first entry is the last leader, which is the manager
@@ -206,11 +205,7 @@ impl Feed for FeedLoop {
     const METHOD: Method = Method::NetFeed;
     type Error = FeedError;
 
-    async fn exchange(
-        &self,
-        stream: RpcStream,
-        has_received: &mut bool,
-    ) -> Result<Infallible, FeedError> {
+    async fn exchange(&self, stream: RpcStream, has_received: &mut bool) -> Result<!, FeedError> {
         let (sender, mut receiver) = stream.split();
         let mut feed = OpenFeed {
             sender,

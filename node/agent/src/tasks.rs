@@ -20,7 +20,6 @@ use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::volume::found::Standstill;
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -249,12 +248,12 @@ impl Tasks {
 
     /// Extends the containers' deadlines after each lease renewal. This takes over the job from the
     /// tasks' loops.
-    pub(crate) async fn keep_passing_lease_on(&self) -> Infallible {
+    pub(crate) async fn keep_passing_lease_on(&self) -> ! {
         let mut renewals = self.0.shared.lease.subscribe();
         loop {
             self.pass_lease_on().await;
             if renewals.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
         }
     }

@@ -13,7 +13,6 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use shoal_engine::fd_message::{self, FdMessage};
 use shoal_engine::{EngineHandle, OWN_PROGRAM};
-use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
@@ -144,7 +143,7 @@ impl Unfinished {
                     this.response.lock().as_mut()?.feed = Some(feed);
                     return None;
                 };
-                Some((Ok::<_, Infallible>(bytes?), (feed, this)))
+                Some((Ok::<_, !>(bytes?), (feed, this)))
             });
         response.map(|_| Body::from_stream(body))
     }

@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use http::{StatusCode, header};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -120,7 +119,7 @@ async fn converse(stream: TcpStream, admitted: &Arc<Connection>, router: Router)
                 Ok(busy) => busy,
                 Err(err) => return Ok(err.into_response()),
             };
-            let answered: Result<Response, Infallible> =
+            let answered: Result<Response, !> =
                 router.call(request.map(axum::body::Body::new)).await;
             answered
         }

@@ -12,7 +12,6 @@ use http::header::CONTENT_TYPE;
 use serde::Serialize;
 use shoal_engine::StdStream;
 use shoal_wire::docker::progress::Message;
-use std::convert::Infallible;
 
 /// A log line's attributes, as `--details` shows them.
 pub(crate) fn log_details(attributes: &shoal_model::Labels) -> String {
@@ -120,7 +119,7 @@ pub(crate) fn streaming(
         Ok(body) => body,
         Err(refusal) => return refusal.into_response(),
     };
-    let body = body.map(Ok::<_, Infallible>).take_until(stopping.cancelled_owned());
+    let body = body.map(Ok::<_, !>).take_until(stopping.cancelled_owned());
     ([(CONTENT_TYPE, media_type)], Body::from_stream(body)).into_response()
 }
 

@@ -18,7 +18,6 @@ use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_tree::LAYER_FILE_BYTES_MAX;
 use shoal_tree::{Node, Root, check_compressed, is_archive, path_of, remove_tree};
-use std::convert::Infallible;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -305,7 +304,7 @@ async fn git(
 /// Starts a program in the [`sandbox`] from a dedicated thread, which lives until the returned
 /// sender is dropped. A tokio thread can't be used, because it may end early, and the kernel kills
 /// the program when the thread that started it ends.
-async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender<Infallible>)> {
+async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender<!>)> {
     sandbox().confine(command.as_std_mut());
     let (started, starting) = tokio::sync::oneshot::channel();
     let (parent, dropped) = mpsc::channel();

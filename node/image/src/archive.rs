@@ -185,7 +185,7 @@ impl ImageStore {
         let _hold = self.inner.hold(layer_names(&layers));
         self.ensure_layers(&mut layers, BlobSource::Archive, progress)
             .await
-            .map_err(|(layer, err)| LoadError::Layer { layer, err: Box::new(err) })?;
+            .map_err(|(layer, err)| LoadError::Layer { layer, err })?;
         let inner = Arc::clone(&self.inner);
         let id = found.id.clone();
         let names = found.names.clone();

@@ -70,7 +70,7 @@ impl ImageStore {
         layers: &mut [Layer],
         blobs: BlobSource<'_>,
         progress: &ProgressSink,
-    ) -> Result<(), (Digest, EnsureError)> {
+    ) -> Result<(), (Digest, Box<EnsureError>)> {
         let chains: Vec<Digest> = layers.iter().map(|layer| layer.chain_id.clone()).collect();
         let mut below_ready: Option<oneshot::Receiver<()>> = None;
         let mut work = Vec::with_capacity(layers.len());
@@ -81,7 +81,7 @@ impl ImageStore {
             let below_ready = below_ready.replace(next);
             work.push(async move {
                 let info = self.ensure_layer(layer, below, below_ready, blobs, progress).await;
-                let info = info.map_err(|err| (layer.blob.clone(), err))?;
+                let info = info.map_err(|err| (layer.blob.clone(), Box::new(err)))?;
                 if ready.send(()).is_err() {
                     tracing::trace!("no other layer is waiting for this layer");
                 }

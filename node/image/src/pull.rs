@@ -155,7 +155,7 @@ impl ImageStore {
                     .map_err(|(layer, err)| PullError::Layer {
                     reference: reference.familiar(),
                     layer,
-                    err: Box::new(err),
+                    err,
                 })?;
                 let manifest = fetched.digest.clone();
                 let record = ImageRecord { manifest: manifest.clone(), layers };

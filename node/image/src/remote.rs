@@ -213,7 +213,7 @@ impl RemoteImage {
         fetched.map(|()| layers).map_err(|(layer, err)| PullError::Layer {
             reference: self.name.clone(),
             layer,
-            err: Box::new(err),
+            err,
         })
     }
 }

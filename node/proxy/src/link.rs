@@ -172,6 +172,7 @@ impl Link {
 
     /// Sends a request over this connection. The request is boxed, because otherwise each `async
     /// fn` in the call chain would keep a copy of it.
+    #[expect(clippy::result_large_err, reason = "hyper's error returns the unsent request")]
     pub(crate) async fn send(&mut self, request: Box<Request<Upload>>) -> Sent {
         self.orders.closes_gently.store(false, Relaxed);
         self.orders.written_bytes.store(0, Relaxed);

@@ -9,7 +9,6 @@ use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport, VolumeR
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
 use shoal_transport::feed::Feed;
 use shoal_transport::{RpcSender, RpcStream, StreamError};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,11 +39,7 @@ impl Feed for VolumeFeed {
     const METHOD: Method = Method::VolumeFeed;
     type Error = StreamError;
 
-    async fn exchange(
-        &self,
-        stream: RpcStream,
-        has_received: &mut bool,
-    ) -> Result<Infallible, StreamError> {
+    async fn exchange(&self, stream: RpcStream, has_received: &mut bool) -> Result<!, StreamError> {
         let (mut sender, mut receiver) = stream.split();
         let sending = self.send(&mut sender);
         let number = self.orders.borrow().as_ref().map_or(0, |last| last.stream + 1);

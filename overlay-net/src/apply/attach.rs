@@ -74,7 +74,7 @@ async fn make_pair(
         .setns_by_fd(namespace.as_raw_fd())
         .build();
     let message = LinkMessageBuilder::<LinkVeth>::new(&spec.host_link, &spec.name)
-        .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)))
+        .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)]))
         .mtu(spec.mtu)
         .address(CONTAINER_ROUTER_MAC.to_vec())
         .link_group(kernel.group)
@@ -105,17 +105,17 @@ async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyErr
         .ok_or_else(|| LocalNetError::NoLink { name: name.to_owned() })?;
     for (address, _, _) in spec.families() {
         let bits = if address.is_ipv4() { 32 } else { 128 };
-        let mut add = inside.address().add(index, address, bits);
+        let mut add = inside.address().add_ip(index, address, bits);
         if address.is_ipv6() {
             // Duplicate address detection is turned off: the address can't be a duplicate, and the
             // container must not wait for the detection.
-            let no_detection = AddressAttribute::Flags(AddressFlags::Nodad);
+            let no_detection = AddressAttribute::Flags(AddressFlags::NoDad);
             add.message_mut().attributes.push(no_detection);
         }
         let added = add.execute().await;
         added.map_err(link_error("assign an address to", name))?;
     }
-    let up = LinkUnspec::new_with_index(index).up().build();
+    let up = LinkUnspec::new_with_ifindex(index).up().build();
     let set = inside.link().set(up).execute().await;
     set.map_err(link_error("set up", name))?;
     for (_, gateway, net) in spec.families() {

@@ -4,25 +4,23 @@
 use super::diff::Difference;
 use super::error::ApplyError;
 use super::rules::{Rule, rule_of};
-use crate::local::links::{delete, errno, index_of, link_error};
+use crate::local::links::{delete, dump, errno, index_of, link_error};
 use crate::local::settings;
 use crate::plan::{
     FdbEntry, LinkNames, MemberIndex, Neighbour, PROTOCOL, Plan, Route, RouteTarget,
     TUNNEL_OVERHEAD, TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,
 };
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
-use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
+use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
-use rtnetlink::packet_route::rule::RuleMessage;
-use rtnetlink::{Handle, IpVersion, LinkUnspec, LinkVxlan, RouteMessageBuilder};
+use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourMessageBuilder, RouteMessageBuilder};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -107,7 +105,8 @@ impl Kernel {
             if is_right || !(is_own || name.starts_with(&names.container_prefix)) {
                 continue;
             }
-            let mut link = LinkUnspec::new_with_index(device.index).link_group(self.group).build();
+            let mut link =
+                LinkUnspec::new_with_ifindex(device.index).link_group(self.group).build();
             link.attributes.extend(is_own.then(|| LinkAttribute::IfAlias(alias.clone())));
             gone_is_fine(self.netlink.link().set(link).execute().await, "mark", name)?;
             changes += 1;
@@ -129,14 +128,8 @@ impl Kernel {
     }
 
     async fn devices(&self, prefix: &str) -> Result<Devices, ApplyError> {
-        let links: Vec<LinkMessage> = self
-            .netlink
-            .link()
-            .get()
-            .execute()
-            .try_collect()
-            .await
-            .map_err(link_error("list", "links"))?;
+        let links = dump(|| self.netlink.link().dump().execute()).await;
+        let links = links.map_err(link_error("list", "links"))?;
         let mut devices = Devices { by_name: BTreeMap::new(), names: BTreeMap::new() };
         for link in links {
             let mut name = String::new();
@@ -212,15 +205,8 @@ impl Kernel {
             return Ok(0);
         };
         let failed = || link_error("assign an address to", name);
-        let found: Vec<AddressMessage> = self
-            .netlink
-            .address()
-            .get()
-            .set_link_index_filter(device.index)
-            .execute()
-            .try_collect()
-            .await
-            .map_err(failed())?;
+        let found = dump(|| self.netlink.address().dump().match_ifindex(device.index).execute());
+        let found = found.await.map_err(failed())?;
         let now: BTreeMap<IpAddr, AddressMessage> = found
             .into_iter()
             .filter_map(|message| Some((address_of(&message)?, message)))
@@ -236,12 +222,12 @@ impl Kernel {
         }
         for address in wanted.iter().filter(|address| !now.contains_key(address)) {
             let bits = if address.is_ipv4() { 32 } else { 128 };
-            let add = self.netlink.address().add(device.index, *address, bits);
+            let add = self.netlink.address().add_ip(device.index, *address, bits);
             add.execute().await.map_err(failed())?;
             changes += 1;
         }
         if !device.up {
-            let up = LinkUnspec::new_with_index(device.index).up().build();
+            let up = LinkUnspec::new_with_ifindex(device.index).up().build();
             let set = self.netlink.link().set(up).execute().await;
             set.map_err(link_error("set up", name))?;
             changes += 1;
@@ -265,7 +251,7 @@ impl Kernel {
         let difference = Difference::between(&known, &wanted);
         for neighbour in &difference.excess {
             if let Some(message) = now.get(neighbour) {
-                let deleted = self.netlink.neighbours().del(message.clone()).execute();
+                let deleted = self.netlink.neighbour().del(message.clone()).execute();
                 gone_is_fine(deleted.await, "remove a neighbour of", &neighbour.device)?;
             }
         }
@@ -287,9 +273,7 @@ impl Kernel {
         &self,
         family: AddressFamily,
     ) -> Result<Vec<NeighbourMessage>, ApplyError> {
-        let request = self.netlink.neighbours().get();
-        let found = request.set_address_family(family).execute();
-        let found = found.try_collect().await;
+        let found = dump(|| self.netlink.neighbour().dump().match_family(family).execute()).await;
         Ok(found.map_err(link_error("list neighbours of", "links"))?)
     }
 
@@ -308,38 +292,30 @@ impl Kernel {
         let difference = Difference::between(&known, &plan.fdb);
         for entry in &difference.excess {
             if let Some(message) = now.get(entry) {
-                let deleted = self.netlink.neighbours().del(message.clone()).execute();
+                let deleted = self.netlink.neighbour().del(message.clone()).execute();
                 gone_is_fine(deleted.await, "remove a node behind", name)?;
             }
         }
         for entry in &difference.missing {
-            let mut request = self
-                .netlink
-                .neighbours()
-                .add_bridge(index, &entry.mac)
+            let message = NeighbourMessageBuilder::new()
+                .family(AddressFamily::Bridge)
+                .ifindex(index)
+                .link_layer_address(&entry.mac)
                 .destination(IpAddr::V4(entry.node))
                 .flags(NeighbourFlags::Own)
-                .replace();
-            request.message_mut().attributes.push(NeighbourAttribute::Port(TUNNEL_PORT));
-            request.execute().await.map_err(link_error("add a node behind", name))?;
+                .append_attribute(NeighbourAttribute::Port(TUNNEL_PORT))
+                .build();
+            let added = self.netlink.neighbour().replace(message).execute().await;
+            added.map_err(link_error("add a node behind", name))?;
         }
         Ok(difference.len())
     }
 
     async fn routes(&self, plan: &Plan, devices: &Devices) -> Result<usize, ApplyError> {
         let mut now = BTreeMap::new();
-        for message in [
-            RouteMessageBuilder::<Ipv4Addr>::new().build(),
-            RouteMessageBuilder::<Ipv6Addr>::new().build(),
-        ] {
-            let found: Vec<RouteMessage> = self
-                .netlink
-                .route()
-                .get(message)
-                .execute()
-                .try_collect()
-                .await
-                .map_err(link_error("list routes of", "links"))?;
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let found = dump(|| self.netlink.route().dump().match_family(family).execute()).await;
+            let found = found.map_err(link_error("list routes of", "links"))?;
             let ours = found
                 .into_iter()
                 .filter(|route| route.header.protocol == RouteProtocol::Other(PROTOCOL))
@@ -378,8 +354,8 @@ impl Kernel {
                 RouteTarget::Unreachable => None,
             };
             if difference.excess.iter().any(|old| old.is_way_of(route)) {
-                let changed = self.netlink.route().add(route_message(route, index));
-                let changed = changed.replace().execute().await;
+                let changed = self.netlink.route().replace(route_message(route, index));
+                let changed = changed.execute().await;
                 changed.map_err(link_error("change the route", &route.destination.to_string()))?;
             } else {
                 add_route(&self.netlink, route, index).await?;
@@ -392,15 +368,9 @@ impl Kernel {
     /// that those rules add no cost for them.
     async fn rules(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let mut now = BTreeMap::new();
-        for (ipv6, version) in [(false, IpVersion::V4), (true, IpVersion::V6)] {
-            let found: Vec<RuleMessage> = self
-                .netlink
-                .rule()
-                .get(version)
-                .execute()
-                .try_collect()
-                .await
-                .map_err(link_error("list", "routing rules"))?;
+        for (ipv6, family) in [(false, AddressFamily::Inet), (true, AddressFamily::Inet6)] {
+            let found = dump(|| self.netlink.rule().dump().match_family(family).execute()).await;
+            let found = found.map_err(link_error("list", "routing rules"))?;
             let ours = found
                 .into_iter()
                 .filter_map(|message| Some((rule_of(&message, ipv6, self.member_index)?, message)));
@@ -422,9 +392,8 @@ impl Kernel {
             }
         }
         for rule in &difference.missing {
-            let mut request = self.netlink.rule().add();
-            *request.message_mut() = rule.message(self.member_index, &plan.names.mesh);
-            let added = request.execute().await;
+            let message = rule.message(self.member_index, &plan.names.mesh);
+            let added = self.netlink.rule().add(message).execute().await;
             added.map_err(link_error("add", "a routing rule"))?;
         }
         Ok(difference.len())
@@ -436,13 +405,12 @@ pub(super) async fn add_neighbour(
     neighbour: &Neighbour,
     index: u32,
 ) -> Result<(), ApplyError> {
-    let added = netlink
-        .neighbours()
-        .add(index, neighbour.address)
+    let message = NeighbourMessageBuilder::new()
+        .ifindex(index)
+        .destination(neighbour.address)
         .link_layer_address(&neighbour.mac)
-        .replace()
-        .execute()
-        .await;
+        .build();
+    let added = netlink.neighbour().replace(message).execute().await;
     Ok(added.map_err(link_error("add a neighbour of", &neighbour.device))?)
 }
 
@@ -461,10 +429,10 @@ pub(super) async fn add_route(
 
 fn route_message(route: &Route, index: Option<u32>) -> RouteMessage {
     let mut message = match route.destination {
-        IpNet::V4(net) => RouteMessageBuilder::<Ipv4Addr>::new()
+        IpNet::V4(net) => RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(net.addr(), net.prefix_len())
             .build(),
-        IpNet::V6(net) => RouteMessageBuilder::<Ipv6Addr>::new()
+        IpNet::V6(net) => RouteMessageBuilder::<Ipv6Addr>::new_static()
             .destination_prefix(net.addr(), net.prefix_len())
             .build(),
     };
@@ -477,7 +445,7 @@ fn route_message(route: &Route, index: Option<u32>) -> RouteMessage {
     match &route.target {
         RouteTarget::Device(_) => message.header.scope = RouteScope::Link,
         RouteTarget::Router(router, _) => {
-            message.header.flags |= rtnetlink::packet_route::route::RouteFlags::Onlink;
+            message.header.flags |= rtnetlink::packet_route::route::RouteFlags::OnLink;
             let router = RouteAttribute::Gateway(RouteAddress::from(*router));
             message.attributes.push(router);
         }

@@ -57,10 +57,10 @@ impl Rule {
                     }
                     Sender::Proxy(net) => {
                         message.header.dst_len = net.prefix_len();
-                        message.attributes.push(RuleAttribute::Iifname("lo".to_owned()));
+                        message.attributes.push(RuleAttribute::IifName("lo".to_owned()));
                         (net.addr().is_ipv6(), RuleAttribute::Destination(net.addr()))
                     }
-                    Sender::Mesh { ipv6 } => (ipv6, RuleAttribute::Iifname(mesh_device.to_owned())),
+                    Sender::Mesh { ipv6 } => (ipv6, RuleAttribute::IifName(mesh_device.to_owned())),
                 };
                 message.header.action = RuleAction::ToTable;
                 message.attributes.extend([selector, RuleAttribute::Table(member_index.table())]);

@@ -15,14 +15,13 @@ use super::error::ApplyError;
 use super::interface::InterfaceSpec;
 use super::kernel::{add_route, gone_is_fine};
 use crate::local::LocalNetError;
-use crate::local::links::{errno, index_of, link_error};
+use crate::local::links::{dump, errno, index_of, link_error};
 use crate::plan::{MARK_PRIORITY, PROTOCOL, Route, RouteTarget, everywhere};
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
+use rtnetlink::Handle;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteProtocol;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{Handle, IpVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -71,9 +70,7 @@ pub(super) async fn lead_back(
         tables.push(table);
     }
     for rule in rules(interfaces, &tables) {
-        let mut request = inside.rule().add();
-        *request.message_mut() = rule.message();
-        match request.execute().await {
+        match inside.rule().add(rule.message()).execute().await {
             Err(err) if errno(&err) == libc::EEXIST => {}
             added => added.map_err(link_error("add", "a routing rule"))?,
         }
@@ -92,14 +89,9 @@ pub(super) async fn forget(
         .collect();
     let nets: BTreeSet<IpNet> =
         interfaces.iter().flat_map(InterfaceSpec::families).map(|(_, _, net)| net).collect();
-    for version in [IpVersion::V4, IpVersion::V6] {
-        let found: Vec<RuleMessage> = inside
-            .rule()
-            .get(version)
-            .execute()
-            .try_collect()
-            .await
-            .map_err(link_error("list", "routing rules"))?;
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let found = dump(|| inside.rule().dump().match_family(family).execute()).await;
+        let found = found.map_err(link_error("list", "routing rules"))?;
         for message in found {
             let Some(rule) = Back::of(&message) else {
                 continue;

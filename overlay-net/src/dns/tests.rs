@@ -251,13 +251,13 @@ fn packet(name: &str, kind: &str, payload: Option<u16>) -> Vec<u8> {
     let mut message = Packet::new_query(4711);
     message.set_flags(PacketFlag::RECURSION_DESIRED);
     message.questions.push(Question::new(Name::new_unchecked(name), kind, CLASS::IN.into(), false));
-    *message.opt_mut() =
-        payload.map(|udp_packet_size| OPT { opt_codes: Vec::new(), udp_packet_size, version: 0 });
-    let mut bytes = message.build_bytes_vec().unwrap();
-    if payload.is_some() {
-        *bytes.last_chunk_mut().unwrap() = DNSSEC_OK;
-    }
-    bytes
+    *message.opt_mut() = payload.map(|udp_packet_size| OPT {
+        opt_codes: Vec::new(),
+        udp_packet_size,
+        version: 0,
+        flags: 0x8000,
+    });
+    message.build_bytes_vec().unwrap()
 }
 
 /// The end of an OPT record with the flag "DNSSEC OK" and no options.

@@ -6,11 +6,13 @@
 use super::error::FloatingError;
 use crate::InstanceTag;
 use crate::local::connect;
-use crate::local::links::{errno, index_of, link_error};
+use crate::local::links::{dump, errno, index_of, link_error};
 use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
 use rtnetlink::Handle;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage,
+};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
 use shoal_model::ingress::floating_ip::{AddressBinding, Mac};
 use std::net::IpAddr;
@@ -45,7 +47,7 @@ pub(super) struct Addresses {
 impl Addresses {
     pub(super) async fn read(tag: &InstanceTag) -> Result<Self, FloatingError> {
         let netlink = connect().map_err(FloatingError::Netlink)?;
-        let listed = netlink.address().get().execute().try_collect().await;
+        let listed = dump(|| netlink.address().dump().execute()).await;
         let all = listed.map_err(link_error("list addresses of", "all links"))?;
         Ok(Self { netlink, tag: tag.clone(), all })
     }
@@ -90,7 +92,7 @@ impl Addresses {
 
     /// `None` if the link is gone, or has no Ethernet address.
     pub(super) async fn link(&self, index: u32) -> Result<Option<Link>, FloatingError> {
-        let mut found = self.netlink.link().get().match_index(index).execute();
+        let mut found = self.netlink.link().dump().match_ifindex(index).execute();
         let message = match found.try_next().await {
             Err(err) if errno(&err) == libc::ENODEV => None,
             other => other.map_err(link_error("look up link", &index.to_string()))?,
@@ -120,16 +122,16 @@ impl Addresses {
         }
         self.remove(address).await?;
         let prefix_len = IpNet::from(address).prefix_len();
-        let mut request = self.netlink.address().add(link.index, address, prefix_len);
+        let mut request = self.netlink.address().add_ip(link.index, address, prefix_len);
         let attributes = &mut request.message_mut().attributes;
         attributes.push(self.mark());
         if address.is_ipv6() {
-            let mut lifetimes = CacheInfo::default();
+            let mut lifetimes = AddressCacheInfo::default();
             lifetimes.ifa_valid = u32::MAX;
             attributes.push(AddressAttribute::CacheInfo(lifetimes));
             // Duplicate address detection is turned off, because the last owner may still answer,
             // and the kernel would then disable the address.
-            let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
+            let flags = AddressFlags::NoDad | AddressFlags::NoPrefixRoute;
             attributes.push(AddressAttribute::Flags(flags));
         }
         request.execute().await.map_err(link_error("add a floating IP to", &link.name))?;
@@ -168,7 +170,7 @@ impl Addresses {
 /// # Errors
 /// Fails if a netlink request to the kernel fails.
 pub async fn forget_floating_addresses(netlink: &Handle) -> Result<(), rtnetlink::Error> {
-    let all: Vec<AddressMessage> = netlink.address().get().execute().try_collect().await?;
+    let all = dump(|| netlink.address().dump().execute()).await?;
     for message in all {
         if message.attributes.iter().any(is_any_mark) {
             netlink.address().del(message).execute().await?;

@@ -18,8 +18,7 @@ impl LocalNet {
     /// Fails if the kernel rejects a request. The error includes the bridge's name.
     pub async fn ensure_bridge(&self, bridge: &BridgeSpec) -> Result<(), LocalNetError> {
         let name = bridge.name.as_str();
-        let mut message =
-            LinkBridge::new(name).down().mtu(bridge.mtu).link_group(self.tag.link_group());
+        let mut message = LinkBridge::new(name).mtu(bridge.mtu).link_group(self.tag.link_group());
         // A bridge without its own hardware address uses that of one of its ports, so the address
         // changes as ports come and go. A bridge with its own address has no carrier while it has
         // no ports. That rules it out for a bridge that replaces a parent link, which never has any
@@ -40,7 +39,7 @@ impl LocalNet {
             .filter_map(|subnet| IpNet::new(subnet.address?, subnet.net.prefix_len()).ok());
         let addresses: Vec<_> = addresses.collect();
         let ipv6 = addresses.iter().any(|address| address.addr().is_ipv6());
-        let mut up = LinkUnspec::new_with_index(link.index).up();
+        let mut up = LinkUnspec::new_with_ifindex(link.index).up();
         if link.is_local(&self.tag) {
             // Router advertisements are ignored, so that a container can't become the host's IPv6
             // router.

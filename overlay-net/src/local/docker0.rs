@@ -76,7 +76,7 @@ impl LocalNet {
         // The rules are removed first, because nothing would clean them up once the bridge's mark
         // is gone.
         self.filter(|filter| filter.set_bridge(DOCKER0, None)).await?;
-        let plain = LinkUnspec::new_with_index(link.index).link_group(0).alias(String::new());
+        let plain = LinkUnspec::new_with_ifindex(link.index).link_group(0).alias(String::new());
         self.netlink
             .link()
             .set(plain.build())

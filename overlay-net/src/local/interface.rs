@@ -55,7 +55,7 @@ impl LocalNet {
         } else {
             let Inside(inside) = Inside::enter(path).await?;
             let index = links::get(&inside, &spec.host_link).await?.index;
-            let named = LinkUnspec::new_with_index(index).name(spec.interface.clone()).build();
+            let named = LinkUnspec::new_with_ifindex(index).name(spec.interface.clone()).build();
             inside
                 .link()
                 .set(named)
@@ -80,7 +80,7 @@ impl LocalNet {
         for address in &spec.addresses {
             links::add_address(&inside, name, index, *address).await?;
         }
-        let link = || LinkUnspec::new_with_index(index);
+        let link = || LinkUnspec::new_with_ifindex(index);
         inside
             .link()
             .set(link().up().build())
@@ -170,7 +170,7 @@ fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage
         LinkKind::Veth { checked } => {
             let peer = inner(Builder::new().name(spec.interface.clone())).build();
             let group = sources::link_group(spec.addresses.first().map(ipnet::IpNet::addr));
-            sized(of(InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(peer))))
+            sized(of(InfoKind::Veth, InfoData::Veth(vec![InfoVeth::Peer(peer)])))
                 .controller(parent)
                 .link_group(if checked { group } else { 0 })
                 .up()
@@ -239,7 +239,7 @@ impl Inside {
         let link = links::get(&self.0, interface).await?;
         // Sets the hardware address to its current value, because the kernel announces an interface
         // whenever that address is set.
-        let same = LinkUnspec::new_with_index(link.index).address(link.mac).build();
+        let same = LinkUnspec::new_with_ifindex(link.index).address(link.mac).build();
         self.0.link().set(same).execute().await.map_err(link_error("announce", interface))
     }
 
@@ -286,7 +286,7 @@ fn default_route(ipv6: bool, link: u32) -> RouteMessage {
     route.header.address_family = if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
     route.header.table = RouteHeader::RT_TABLE_MAIN;
     route.header.kind = RouteType::Unicast;
-    route.header.scope = RouteScope::NoWhere;
+    route.header.scope = RouteScope::Nowhere;
     route.attributes.push(RouteAttribute::Oif(link));
     route
 }

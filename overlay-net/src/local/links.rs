@@ -2,9 +2,11 @@
 
 use super::error::LocalNetError;
 use crate::InstanceTag;
-use futures_util::TryStreamExt;
+use futures_util::{Stream, TryStreamExt};
 use ipnet::IpNet;
 use rtnetlink::Handle;
+use rtnetlink::packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage, State};
 use std::path::PathBuf;
@@ -16,6 +18,32 @@ const CARRIER_MAX: Duration = Duration::from_secs(1);
 /// The polling interval for a link's state. Linux 6.8 and later update the state when it is
 /// queried.
 const CARRIER_PAUSE: Duration = Duration::from_millis(1);
+/// How long a dump is repeated while concurrent changes keep interrupting it.
+const DUMP_MAX: Duration = Duration::from_secs(60);
+/// The pause before an interrupted dump is repeated.
+const DUMP_PAUSE: Duration = Duration::from_millis(5);
+
+/// Returns all entries of the dump that `start` requests.
+///
+/// The kernel interrupts a dump if its table changes meanwhile, as when another container starts.
+/// It also refuses a dump with `EBUSY` until the socket's previous dump has been read. In both
+/// cases the dump is repeated, for up to [`DUMP_MAX`].
+pub(crate) async fn dump<T, S>(start: impl Fn() -> S) -> Result<Vec<T>, rtnetlink::Error>
+where
+    S: Stream<Item = Result<T, rtnetlink::Error>>,
+{
+    let deadline = Instant::now() + DUMP_MAX;
+    let is_transient = |err: &rtnetlink::Error| {
+        matches!(err, rtnetlink::Error::IncompleteDump) || errno(err) == libc::EBUSY
+    };
+    loop {
+        match start().try_collect().await {
+            Err(err) if is_transient(&err) && Instant::now() < deadline => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(DUMP_PAUSE).await;
+    }
+}
 
 pub(crate) fn link_error(
     action: &'static str,
@@ -28,7 +56,7 @@ pub(crate) fn link_error(
 /// The errno of a refused request.
 pub(crate) fn errno(err: &rtnetlink::Error) -> i32 {
     match err {
-        rtnetlink::Error::NetlinkError(message) => message.code.map_or(0, |code| -code.get()),
+        rtnetlink::Error::NetlinkError(message) => -message.code,
         _ => 0,
     }
 }
@@ -84,12 +112,30 @@ pub(super) fn random_mac() -> Vec<u8> {
     [&[0x02, 0x53][..], &rand::random::<[u8; 4]>()].concat()
 }
 
+/// Looks a link up by its name, or by one of its alternative names such as `enp0s3`.
 pub(super) async fn find(netlink: &Handle, name: &str) -> Result<Option<Link>, LocalNetError> {
-    let mut found = netlink.link().get().match_name(name.to_owned()).execute();
-    match found.try_next().await {
+    match request_link(netlink, name).await {
         Ok(link) => Ok(link.map(Link::of)),
         Err(err) if errno(&err) == libc::ENODEV => Ok(None),
         Err(err) => Err(link_error("look up", name)(err)),
+    }
+}
+
+/// rtnetlink's `match_name` is not used, because it discards a link that the kernel has found by an
+/// alternative name.
+async fn request_link(
+    netlink: &Handle,
+    name: &str,
+) -> Result<Option<LinkMessage>, rtnetlink::Error> {
+    let mut query = LinkMessage::default();
+    query.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    let mut request = NetlinkMessage::from(RouteNetlinkMessage::GetLink(query));
+    request.header.flags = NLM_F_REQUEST;
+    let reply = netlink.request(request)?.try_next().await?;
+    match reply.map(|reply| reply.payload) {
+        Some(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewLink(link))) => Ok(Some(link)),
+        Some(NetlinkPayload::Error(err)) => Err(rtnetlink::Error::NetlinkError(err)),
+        _ => Ok(None),
     }
 }
 
@@ -107,8 +153,7 @@ pub(crate) async fn index_of(netlink: &Handle, name: &str) -> Result<Option<u32>
 pub(crate) async fn until_it_carries(netlink: &Handle, name: &str) -> Result<(), LocalNetError> {
     let deadline = Instant::now() + CARRIER_MAX;
     loop {
-        let mut found = netlink.link().get().match_name(name.to_owned()).execute();
-        let link = found.try_next().await.map_err(link_error("look up", name))?;
+        let link = request_link(netlink, name).await.map_err(link_error("look up", name))?;
         let state = link.and_then(|link| {
             let mut attributes = link.attributes.into_iter();
             attributes.find_map(|attribute| match attribute {
@@ -132,12 +177,12 @@ pub(crate) async fn until_it_carries(netlink: &Handle, name: &str) -> Result<(),
 }
 
 pub(crate) async fn all(netlink: &Handle) -> Result<Vec<Link>, LocalNetError> {
-    let links = netlink.link().get().execute().map_ok(Link::of);
-    links.try_collect().await.map_err(link_error("list", "links"))
+    let links = dump(|| netlink.link().dump().execute().map_ok(Link::of)).await;
+    links.map_err(link_error("list", "links"))
 }
 
 pub(crate) async fn delete(netlink: &Handle, name: &str, index: u32) -> Result<(), LocalNetError> {
-    match netlink.link().del(index).execute().await {
+    match netlink.link().del_ifindex(index).execute().await {
         // The link is gone already, together with its veth peer or that peer's namespace.
         Err(err) if errno(&err) == libc::ENODEV => Ok(()),
         other => other.map_err(link_error("remove link", name)),
@@ -159,14 +204,11 @@ pub(super) async fn add_address(
     index: u32,
     address: IpNet,
 ) -> Result<(), LocalNetError> {
-    let mut add = netlink.address().add(index, address.addr(), address.prefix_len());
-    let attributes = &mut add.message_mut().attributes;
+    let mut add = netlink.address().add_ip(index, address.addr(), address.prefix_len());
     if address.addr().is_ipv6() {
         // Skip duplicate address detection: the address can't be a duplicate, and the check would
         // only delay its use.
-        attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
-    } else if address.prefix_len() >= 31 {
-        attributes.retain(|one| !matches!(one, AddressAttribute::Broadcast(_)));
+        add.message_mut().attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
     }
     match add.execute().await {
         Err(err) if errno(&err) == libc::EEXIST => Ok(()),
@@ -191,5 +233,51 @@ pub(crate) fn write_ipv6_setting(
     match write_setting(&format!("/proc/sys/net/ipv6/conf/{link}/{option}"), value) {
         Err(LocalNetError::Setting { err, .. }) if err.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sched::{CloneFlags, unshare};
+    use std::process::{Child, Command};
+
+    /// Runs `test` in a network namespace of its own.
+    fn in_own_namespace(test: impl AsyncFnOnce(Handle) + Send + 'static) {
+        let work = || {
+            unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.unwrap().block_on(async { test(crate::local::connect().unwrap()).await });
+        };
+        std::thread::spawn(work).join().unwrap();
+    }
+
+    fn shell(script: &str) -> Child {
+        Command::new("sh").args(["-ec", script]).spawn().unwrap()
+    }
+
+    #[test]
+    fn root_a_link_is_found_by_its_alternative_name() {
+        in_own_namespace(async |netlink| {
+            assert!(shell("ip link property add dev lo altname enp0s3").wait().unwrap().success());
+            assert_eq!(get(&netlink, "enp0s3").await.unwrap().name, "lo");
+            assert!(find(&netlink, "enp0s4").await.unwrap().is_none());
+        });
+    }
+
+    #[test]
+    fn root_a_list_of_links_is_complete_while_others_are_added() {
+        let add = |prefix| {
+            shell(&format!("for n in $(seq 50); do ip link add {prefix}$n type veth; done"))
+        };
+        in_own_namespace(async move |netlink| {
+            assert!(add("old").wait().unwrap().success());
+            let mut adding = add("new");
+            while adding.try_wait().unwrap().is_none() {
+                let links = all(&netlink).await.unwrap();
+                assert_eq!(links.iter().filter(|link| link.name.starts_with("old")).count(), 50);
+            }
+            assert!(adding.wait().unwrap().success());
+        });
     }
 }

@@ -5,7 +5,6 @@ use super::error::LocalNetError;
 use super::{LocalNet, links};
 use crate::host_addresses::lacks_ipv4_way_out;
 use crate::plan::is_link_group;
-use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
@@ -54,11 +53,11 @@ impl LocalNet {
     ) -> Result<Vec<IpNet>, LocalNetError> {
         let mut networks = BTreeSet::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut question = RouteMessage::default();
-            question.header.address_family = family;
-            let answers = self.netlink.route().get(question).execute();
-            let routes: Vec<RouteMessage> = answers.try_collect().await.map_err(|err| {
-                LocalNetError::Link { action: "list routes of", name: "main".to_owned(), err }
+            let routes = links::dump(|| self.netlink.route().dump().match_family(family).execute());
+            let routes = routes.await.map_err(|err| LocalNetError::Link {
+                action: "list routes of",
+                name: "main".to_owned(),
+                err,
             })?;
             networks.extend(routes.iter().filter_map(|route| network(route, except)));
         }
@@ -76,9 +75,11 @@ impl LocalNet {
             link.is_local(&self.tag) || link.is_overlay(&self.tag) || is_link_group(link.group)
         });
         let own: BTreeSet<u32> = own.map(|link| link.index).collect();
-        let answers = self.netlink.address().get().execute();
-        let found: Vec<AddressMessage> = answers.try_collect().await.map_err(|err| {
-            LocalNetError::Link { action: "list addresses of", name: "all".to_owned(), err }
+        let found = links::dump(|| self.netlink.address().dump().execute());
+        let found = found.await.map_err(|err| LocalNetError::Link {
+            action: "list addresses of",
+            name: "all".to_owned(),
+            err,
         })?;
         let global = found.iter().filter(|message| {
             message.header.scope == AddressScope::Universe && !own.contains(&message.header.index)

@@ -5,7 +5,7 @@ use netlink_packet_core::{
 };
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd, nlas::GenlCtrlAttrs};
 use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_GENERIC};
+use netlink_sys::{Socket, SocketAddr};
 use std::fmt::Debug;
 use std::io;
 
@@ -14,7 +14,7 @@ pub(super) fn request<F>(payload: F, flags: u16) -> io::Result<Vec<F>>
 where
     F: GenlFamily + Emitable + ParseableParametrized<[u8], GenlHeader> + Debug,
 {
-    let mut socket = Socket::new(NETLINK_GENERIC)?;
+    let socket = Socket::new(libc::NETLINK_GENERIC)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     let mut message = GenlMessage::from_payload(payload);

@@ -39,7 +39,7 @@ impl KernelError {
     fn errno(&self) -> Option<i32> {
         match self {
             Self::Link { err, .. } => match err {
-                rtnetlink::Error::NetlinkError(message) => message.code.map(|code| -code.get()),
+                rtnetlink::Error::NetlinkError(message) => Some(-message.code),
                 _ => None,
             },
             Self::Socket(err) | Self::Refused(err) => err.raw_os_error(),
@@ -143,10 +143,10 @@ impl KernelDevice {
         let port = spec.port;
         wireguard_call(name, move |name| set_identity(name, &key, port)).await?;
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
-        let found = netlink.link().get().match_name(spec.name.clone()).execute();
+        let found = netlink.link().dump().match_name(spec.name.clone()).execute();
         let links = found.try_collect::<Vec<_>>().await.map_err(failed)?;
         let index = links.first().map_or(0, |link| link.header.index);
-        let up = LinkUnspec::new_with_index(index).mtu(spec.mtu).up().build();
+        let up = LinkUnspec::new_with_ifindex(index).mtu(spec.mtu).up().build();
         netlink.link().set(up).execute().await.map_err(failed)?;
         Ok(self.read().await?.port)
     }
@@ -241,7 +241,7 @@ impl KernelDevice {
     /// does not belong to the sending peer, but not replayed packets.
     async fn drops(&self) -> Result<BTreeMap<String, u64>, KernelError> {
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
-        let found = netlink.link().get().match_name(self.name.clone()).execute();
+        let found = netlink.link().dump().match_name(self.name.clone()).execute();
         let links = found.try_collect::<Vec<_>>().await;
         let links = links.map_err(|err| KernelError::Link {
             action: "read",
@@ -374,21 +374,21 @@ fn by_key(
 
 fn errno_of(err: &rtnetlink::Error) -> Option<i32> {
     match err {
-        rtnetlink::Error::NetlinkError(message) => message.code.map(|code| -code.get()),
+        rtnetlink::Error::NetlinkError(message) => Some(-message.code),
         _ => None,
     }
 }
 
 async fn delete_link(netlink: &rtnetlink::Handle, name: &str) -> Result<(), KernelError> {
     let failed = |err| KernelError::Link { action: "remove", name: name.to_owned(), err };
-    let mut found = netlink.link().get().match_name(name.to_owned()).execute();
+    let mut found = netlink.link().dump().match_name(name.to_owned()).execute();
     let link = match found.try_next().await {
         Ok(Some(link)) => link,
         Ok(None) => return Ok(()),
         Err(err) if errno_of(&err) == Some(libc::ENODEV) => return Ok(()),
         Err(err) => return Err(failed(err)),
     };
-    netlink.link().del(link.header.index).execute().await.map_err(failed)
+    netlink.link().del_ifindex(link.header.index).execute().await.map_err(failed)
 }
 
 /// Runs a netlink exchange with the kernel on a thread that may block.

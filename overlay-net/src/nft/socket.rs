@@ -2,7 +2,7 @@
 
 use super::attrs::Attrs;
 use super::batch::Batch;
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use netlink_sys::{Socket, SocketAddr};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -25,7 +25,7 @@ pub enum NftError {
 }
 
 /// The size of the socket's receive buffer, in bytes.
-const RECEIVE_BUFFER_BYTES: libc::c_int = 1 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 /// The bytes added to a message's size when the send buffer is enlarged, because the kernel wants
 /// the buffer a little larger than the message.
 const SEND_BUFFER_SPARE_BYTES: usize = 4096;
@@ -40,7 +40,7 @@ const NLM_F_ACK: u16 = 4;
 const NLM_F_DUMP: u16 = 0x300;
 
 fn open() -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    let socket = Socket::new(libc::NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     socket.set_cap_ack(true)?;
@@ -207,12 +207,12 @@ fn request_on(
     bytes.extend(&attrs.0);
     socket.send(&bytes, 0)?;
     let mut found = Vec::new();
+    // The buffer must be large enough for the largest rule. The kernel sizes the parts of a dump to
+    // fit the buffer, and stops at a rule that does not fit.
+    let mut buffer = vec![0; SMALL_BYTES];
     loop {
-        // The buffer must be large enough for the largest rule. The kernel sizes the parts of a
-        // dump to fit the buffer, and stops at a rule that does not fit.
-        let mut buffer = Vec::with_capacity(SMALL_BYTES);
-        socket.recv(&mut buffer, 0)?;
-        for message in messages(&buffer) {
+        let received = socket.recv(&mut buffer, 0)?;
+        for message in messages(&buffer[..received]) {
             match message.kind {
                 NLMSG_ERROR if message.errno() != 0 => {
                     return Err(io::Error::from_raw_os_error(message.errno()));

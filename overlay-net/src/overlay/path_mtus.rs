@@ -56,7 +56,11 @@ impl PathMtus {
 
 sockopt_impl!(
     /// The MTU of a connected IPv6 socket's route.
-    Ipv6Mtu, GetOnly, libc::IPPROTO_IPV6, libc::IPV6_MTU, libc::c_int
+    Ipv6Mtu,
+    GetOnly,
+    libc::IPPROTO_IPV6,
+    libc::IPV6_MTU,
+    libc::c_int
 );
 
 /// Returns the MTU of the local device through which this address is reached.

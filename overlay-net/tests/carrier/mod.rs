@@ -9,7 +9,7 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage, State};
 pub(crate) async fn links_that_carry() -> Vec<String> {
     let (connection, netlink, _) = rtnetlink::new_connection().unwrap();
     shoal_spawn::spawn(connection);
-    let links: Vec<LinkMessage> = netlink.link().get().execute().try_collect().await.unwrap();
+    let links: Vec<LinkMessage> = netlink.link().dump().execute().try_collect().await.unwrap();
     let up = |link: &LinkMessage| link.attributes.contains(&LinkAttribute::OperState(State::Up));
     let name = |link: LinkMessage| {
         link.attributes.into_iter().find_map(|attribute| match attribute {

@@ -103,8 +103,8 @@ impl Fixture {
     /// Returns a handle to this fixture's netd, which runs as a separate process.
     pub(crate) async fn netd(&self) -> Netd {
         let own = std::env::current_exe().unwrap();
-        let exe = own.ancestors().nth(2).unwrap().join("examples/netd");
-        assert!(exe.exists(), "build it first: cargo build -p shoal-overlay-net --examples");
+        let exe = own.ancestors().map(|dir| dir.join("examples/netd")).find(|it| it.is_file());
+        let exe = exe.expect("build it first: cargo build -p shoal-overlay-net --examples");
         let options =
             NetdOptions { exe, run_root: self.dir.path().to_owned(), log: "info".to_owned() };
         Netd::start(options).await.unwrap()

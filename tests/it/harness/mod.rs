@@ -43,20 +43,14 @@ const POLL_DIVISOR: u32 = 20;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The `shoal` program: beside the test program, where cargo puts it.
+/// The `shoal` program: `SHOAL_BIN`, or the one that was built with the same profile as this test.
 pub(crate) fn shoal_program() -> PathBuf {
     if let Some(path) = std::env::var_os("SHOAL_BIN") {
         return path.into();
     }
     let own = std::env::current_exe().unwrap();
-    let profile_dir = own.ancestors().nth(2).unwrap();
-    let program = profile_dir.join("shoal");
-    assert!(
-        program.exists(),
-        "`{}` is not there: build it with `cargo build --package shoal-cli`",
-        program.display()
-    );
-    program
+    let program = own.ancestors().map(|dir| dir.join("shoal")).find(|path| path.is_file());
+    program.expect("`shoal` is missing: build it with `cargo build --package shoal-cli`")
 }
 
 /// Returns the path of the client-only build, which is the one for macOS. It is next to the `shoal`

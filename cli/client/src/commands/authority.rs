@@ -42,7 +42,7 @@ pub(super) fn apply_settings(spec: &mut SwarmSpec, flags: &SettingFlags) -> Resu
     set(&mut spec.raft.keep_old_snapshots, flags.max_snapshots);
     set(&mut spec.orchestration.task_history_retention_limit, flags.task_history_limit);
     set(&mut spec.shoal.cloud_metadata, flags.cloud_metadata);
-    let trusted = Some(flags.trusted_proxy.join(",")).filter(|_| !flags.trusted_proxy.is_empty());
+    let trusted = (!flags.trusted_proxy.is_empty()).then(|| flags.trusted_proxy.join(","));
     set(
         &mut spec.shoal.trusted_proxies,
         settings::read("--trusted-proxy", &trusted, BLOCKS_OR_NONE)?,

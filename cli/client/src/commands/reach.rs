@@ -94,7 +94,7 @@ async fn accept(client: &Client, task: &str, listener: TcpListener, port: u16) {
                 drop(shoal_spawn::spawn(forward(client.clone(), task.to_owned(), port, stream)))
             }
             Err(err) => {
-                CliError::io("accept a connection")(err).report();
+                CliError::io("accept a connection")(err).print();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -110,7 +110,7 @@ async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream)
         shoal_transport::tunnel::relay(&mut stream, Box::new(carrier)).await.map_err(failed())
     };
     if let Err(error) = relayed.await {
-        error.report();
+        error.print();
         // Close with a TCP reset, so that the local program does not mistake truncated data for
         // complete data. This fails if the program has already gone.
         drop(stream.set_zero_linger());

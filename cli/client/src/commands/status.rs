@@ -29,7 +29,7 @@ const NAMES_MAX: usize = 3;
 pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Result<()> {
     let format = format.format.as_deref().map(Format::parse).transpose()?;
     let status = client.v1(&STATUS, &[]).send().await.map_err(|err| {
-        err.report();
+        err.print();
         CliError::Exit(EXIT_UNKNOWN)
     })?;
     let status = completed(status);

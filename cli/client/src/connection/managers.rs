@@ -23,7 +23,6 @@ use shoal_model::primitives::error::chain;
 use shoal_wire::docker::node::Node;
 use shoal_wire::v1::limit::Limit;
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -192,7 +191,7 @@ impl Managers {
 
     /// Detects a manager that stops responding, and keeps the manager list up to date. It runs
     /// concurrently with a command, and never returns.
-    pub(crate) async fn attend(self: &Arc<Self>) -> Infallible {
+    pub(crate) async fn attend(self: &Arc<Self>) -> ! {
         loop {
             tokio::time::sleep(LOOK_PERIOD).await;
             let idle = self.state.lock().searched.elapsed();
@@ -221,12 +220,11 @@ impl Managers {
         let other = self.state.lock().roster.others().next().cloned();
         let Entry { name, host, .. } = other?;
         if self.home.is_access_port() {
-            return Some(format!(
+            return (self.context != super::context::DEFAULT).then(|| format!(
                 "This command applies to one machine, so no other manager is tried. To point the \
                  context at another manager, run `shoal context update {} --docker host={host}`.",
                 self.context
-            ))
-            .filter(|_| self.context != super::context::DEFAULT);
+            ));
         }
         Some(format!(
             "This command applies to one machine, so no other manager is tried. Use `--host \
@@ -282,7 +280,7 @@ impl Managers {
             let mut sent = pin!(maybe_done(manager.send(request, limit)));
             let travelling = async {
                 sent.as_mut().await;
-                std::future::pending::<Infallible>().await
+                std::future::pending::<!>().await
             };
             let checked = tokio::select! {
                 biased;

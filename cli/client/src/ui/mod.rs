@@ -40,7 +40,6 @@ use shoal_model::primitives::error::printable;
 use shoal_transport::login_text::Link;
 use shoal_wire::v1::identity::BROWSER_LINK;
 use shoal_wire::v1::limit::Limit;
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -125,8 +124,7 @@ async fn accept(listener: &TcpListener, server: &Server) {
 /// affects nobody else.
 async fn serve(stream: TcpStream, server: &Server) {
     drop(stream.set_nodelay(true));
-    let service =
-        service_fn(|request| async move { Ok::<_, Infallible>(server.answer(request).await) });
+    let service = service_fn(|request| async move { Ok::<_, !>(server.answer(request).await) });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
     drop(http.serve_connection(TokioIo::new(stream), service).with_upgrades().await);

@@ -22,7 +22,7 @@ async fn child_writes() {
     }
     handle.set_snapshot_interval(100);
     cluster.leader().await;
-    for number in first.. {
+    for number in first..=u64::MAX {
         // Ignore errors: the object may already exist, if the previous run wrote it but was killed
         // before acknowledging it.
         drop(handle.propose(vec![create(number)]).await);

@@ -95,7 +95,7 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     if missing.is_empty() {
         let reason = "the cluster has two managers, and loses its quorum if either fails; promote a third node";
         let finding = about.plain_warning(Kind::QuorumFragile, reason, "shoal node ls");
-        return Some(finding.graded(Severity::Notice, true).after(MINUTE)).filter(|_| all == 2);
+        return (all == 2).then(|| finding.graded(Severity::Notice, true).after(MINUTE));
     }
     if all - missing.len() > all / 2 + 1 {
         return None;

@@ -139,7 +139,7 @@ fn missed_run(
         // long, that run is reported as hanging.
         let what = &Sentence::public("was skipped, because its previous run had not finished");
         let finding = warning(about, Kind::JobMissed, what, "runs").graded(Severity::Notice, true);
-        return Some(finding).filter(|_| inputs.now.since(run.due) < DAY);
+        return (inputs.now.since(run.due) < DAY).then_some(finding);
     }
     let started_at = run.started_at.filter(|at| inputs.now.since(*at) < DAY)?;
     let was_queued = newest_first.any(|before| before.ended_at.is_some_and(|at| at > run.due));

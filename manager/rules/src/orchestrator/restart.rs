@@ -71,7 +71,7 @@ pub(crate) fn retry_at(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Opt
 /// the limit.
 pub(super) fn rescheduled_after(inputs: &Inputs<'_>, task: &Task) -> Option<Duration> {
     let Inputs { state, service, now, .. } = *inputs;
-    let exits = Some(&task.status.exits).filter(|_| task.status.only_crashes())?;
+    let exits = task.status.only_crashes().then_some(&task.status.exits)?;
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     if exits.last()?.at.since(exits.first()?.at) > CRASH_LOOP_SPAN_MAX
         || (task.slot == 0 || task.of_job || task.spec.restart.attempts_max().is_some())

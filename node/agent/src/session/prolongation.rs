@@ -12,7 +12,6 @@ use shoal_model::SessionId;
 use shoal_model::messages::session::{LeaseProlonged, ProlongLease};
 use shoal_model::rpc::Method;
 use shoal_transport::{Connector, Expect, call};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,8 +50,8 @@ impl Prolongation {
     /// Sends the heartbeats that are due, and processes their responses. Cancel-safe. This runs
     /// only while the session is waiting for the network, so an agent that hangs elsewhere still
     /// loses its lease.
-    pub(super) async fn run(&mut self, period: Duration) -> Infallible {
-        let Some(heartbeat) = &self.heartbeat else { return std::future::pending().await };
+    pub(super) async fn run(&mut self, period: Duration) -> ! {
+        let Some(heartbeat) = &self.heartbeat else { std::future::pending::<!>().await };
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(self.next_at) => {

@@ -264,7 +264,7 @@ pub(crate) fn endpoint_id(owner: &str, network: &str) -> String {
     const PRIME: u64 = 0x100_0000_01b3;
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     let hash = |round: u64| {
-        let bytes = owner.bytes().chain([b'/']).chain(network.bytes());
+        let bytes = owner.bytes().chain(*b"/").chain(network.bytes());
         bytes.fold(OFFSET ^ round.wrapping_mul(PRIME), |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(PRIME)
         })

@@ -20,7 +20,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use std::convert::Infallible;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +78,7 @@ pub(crate) async fn serve_connection(
             };
             let response = unfinished.adopt(response, version);
             let response = hangup::watch(response, &socket);
-            Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
+            Ok::<_, !>(response.map(|body| body.map_err(hold)))
         }
     });
     let connection = protocol

@@ -255,7 +255,8 @@ async fn lost_answers_and_a_limit_on_requests_do_not_end_a_push() {
             return Some(Message::answer(413, &[]));
         }
         let is_lost = firsts.iter().any(|(method, is_first)| request.is(method, "") && is_first());
-        Some(forward(request)).filter(|_| !is_lost)
+        let response = forward(request);
+        (!is_lost).then_some(response)
     });
     pushed(&fixture, &image, &reference(&front.host, "web")).await;
     assert_eq!(

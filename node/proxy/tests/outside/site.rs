@@ -118,7 +118,9 @@ impl Site {
     }
 
     pub(crate) fn with_args(port: u16, args: &[&str]) -> Self {
-        let program = std::env::current_exe().unwrap().with_file_name("../examples/serve");
+        let own = std::env::current_exe().unwrap();
+        let program = own.ancestors().map(|dir| dir.join("examples/serve")).find(|it| it.is_file());
+        let program = program.expect("build it first: cargo build -p shoal-proxy --examples");
         let (process, http, https) = Process::proxy(&program, args);
         let dir = tempfile::tempdir().unwrap();
         let mut state = IngressState::default();

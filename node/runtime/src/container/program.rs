@@ -172,7 +172,7 @@ impl<'a> Prepared<'a> {
         Ok(())
     }
 
-    fn replace_process(&self) -> Result<std::convert::Infallible, Failure> {
+    fn replace_process(&self) -> Result<!, Failure> {
         let file = self.find()?;
         let name = self.process.args().iter().flatten().next().map_or("", String::as_str);
         nix::unistd::execve(&file, &self.args, &self.env).map_err(|errno| exec_failure(name, errno))

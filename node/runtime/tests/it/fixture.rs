@@ -27,10 +27,11 @@ pub(crate) struct Fixture {
     pub(crate) shim: ShimSpec,
 }
 
-/// Returns the path of the shim executable, which is built next to this test binary.
+/// Returns the path of the shim executable, which is built with the same profile as this test.
 pub(crate) fn exe() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    test.parent().unwrap().parent().unwrap().join("examples/shim")
+    let shim = test.ancestors().map(|dir| dir.join("examples/shim")).find(|it| it.is_file());
+    shim.expect("build it first: cargo build -p shoal-runtime --examples")
 }
 
 /// Cleans up on drop, so that a failed test leaves nothing behind either.

@@ -17,7 +17,6 @@ use shoal_model::volume::DataSource;
 use shoal_model::volume::status::Serial;
 use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
@@ -44,7 +43,7 @@ const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
 /// Reports the copy that is on the disk, and scrubs it periodically. After this first report, each
 /// replication stream reports the snapshot that it has delivered.
-pub(crate) async fn keep(ctx: &Context) -> Infallible {
+pub(crate) async fn keep(ctx: &Context) -> ! {
     while let Err(err) = find(ctx).await {
         ctx.report(|report| report.copy_problem = Some(chain(&err)));
         ctx.note_looked_at_copy();

@@ -48,7 +48,7 @@ impl UserDeviceError {
                 err.raw_os_error()
             }
             Self::Link { err, .. } => match err {
-                rtnetlink::Error::NetlinkError(message) => message.code.map(|code| -code.get()),
+                rtnetlink::Error::NetlinkError(message) => Some(-message.code),
                 _ => None,
             },
             Self::OtherName { .. } | Self::Silent | Self::NoDevice => None,

@@ -122,9 +122,9 @@ impl UserDevice {
 pub(super) async fn set_link(name: &str, mtu: u32) -> Result<(), UserDeviceError> {
     let failed = |err| UserDeviceError::Link { name: name.to_owned(), err };
     let netlink = crate::local::connect().map_err(UserDeviceError::Thread)?;
-    let found = netlink.link().get().match_name(name.to_owned()).execute();
+    let found = netlink.link().dump().match_name(name.to_owned()).execute();
     let link = found.try_collect::<Vec<_>>().await.map_err(failed)?;
     let index = link.first().map_or(0, |link| link.header.index);
-    let up = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
+    let up = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
     netlink.link().set(up).execute().await.map_err(failed)
 }

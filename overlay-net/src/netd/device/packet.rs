@@ -69,8 +69,8 @@ impl VnetHeader {
         bytes[1] = self.gso_type;
         let words =
             [self.header_bytes, self.segment_bytes, self.checksum_start, self.checksum_offset];
-        for (place, word) in bytes[2..].chunks_exact_mut(2).zip(words) {
-            place.copy_from_slice(&word.to_ne_bytes());
+        for (place, word) in bytes[2..].as_chunks_mut().0.iter_mut().zip(words) {
+            *place = word.to_ne_bytes();
         }
         bytes
     }

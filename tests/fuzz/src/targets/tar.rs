@@ -40,8 +40,8 @@ fn run(input: &[u8]) {
 /// checksums.
 fn with_checksums(input: &[u8]) -> Vec<u8> {
     let mut archive = input.to_vec();
-    for block in archive.chunks_exact_mut(BLOCK_BYTES).filter(|block| &block[257..262] == b"ustar")
-    {
+    let (blocks, _) = archive.as_chunks_mut::<BLOCK_BYTES>();
+    for block in blocks.iter_mut().filter(|block| &block[257..262] == b"ustar") {
         block[148..156].fill(b' ');
         let sum: u32 = block.iter().copied().map(u32::from).sum();
         block[148..156].copy_from_slice(format!("{sum:07o}\0").as_bytes());

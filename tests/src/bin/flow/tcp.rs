@@ -80,8 +80,8 @@ fn listen(mut stream: TcpStream) -> Received {
         silence.broken();
         rest.extend_from_slice(&buffer[..count]);
         let whole = rest.len() / 8 * 8;
-        for number in rest[..whole].chunks_exact(8) {
-            if number != replies.numbers.to_le_bytes() {
+        for number in rest.as_chunks().0 {
+            if *number != replies.numbers.to_le_bytes() {
                 replies.wrong_at.get_or_insert(replies.numbers);
             }
             replies.numbers += 1;

@@ -31,7 +31,6 @@ use shoal_wire::docker::system::Version;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::build_plan::{BuildPlan, ImageUser, WantedBuild};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// Without a terminal, a long build prints its progress at this interval, so that it does not look
@@ -376,7 +375,7 @@ async fn run_one(
 
 /// Refreshes the display periodically, so that the build's elapsed time advances even while its
 /// steps print nothing.
-async fn keep_showing(watcher: &Mutex<Watcher>) -> Infallible {
+async fn keep_showing(watcher: &Mutex<Watcher>) -> ! {
     let mut ticks = tokio::time::interval(Duration::from_millis(500));
     loop {
         ticks.tick().await;

@@ -124,7 +124,7 @@ async fn make(client: &Client, volume: &Volume, args: &BackupArgs) -> Result<()>
         if next.is_err()
             && let Err(earlier) = std::mem::replace(&mut outcome, next)
         {
-            earlier.report();
+            earlier.print();
         }
     }
     outcome

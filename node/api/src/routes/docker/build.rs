@@ -43,7 +43,6 @@ use shoal_wire::docker::progress::{self as wire, Aux, Message};
 use shoal_wire::docker::usage::{CacheRecord, PruneReport, Pruned};
 use shoal_wire::go::non_empty;
 use shoal_wire::v1::audit::AuditKind;
-use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_util::io::InspectReader;
@@ -203,7 +202,7 @@ async fn source(
 }
 
 fn answer(lines: BoxStream<'static, Message>) -> Response {
-    let lines = lines.map(|line| Ok::<_, Infallible>(json_line(&line)));
+    let lines = lines.map(|line| Ok::<_, !>(json_line(&line)));
     ([(http::header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response()
 }
 

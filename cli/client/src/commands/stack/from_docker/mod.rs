@@ -89,7 +89,7 @@ pub(super) async fn move_in(
     // Print the error right away, so that the last lines of output describe what is running
     // afterwards.
     let outcome = moving.await.map_err(|error| {
-        error.report();
+        error.print();
         if let CliError::Exit(_) = error { error } else { CliError::Exit(1) }
     });
     if outcome.is_ok() {
