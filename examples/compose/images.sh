@@ -8,10 +8,10 @@ set -eu
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 
-# Copies programs and the libraries that they load.
+# Copies programs, the libraries that they load, and the loader's cache, which finds libraries outside of the standard directories.
 programs() {
     # shellcheck disable=SC2046 # ldd lists several files.
-    cp -L --parents "$@" $(ldd "$@" | grep -o '[[:space:]]/[^ ]*' | sort -u) .
+    cp -L --parents /etc/ld.so.cache "$@" $(ldd "$@" | grep -o '[[:space:]]/[^ ]*' | sort -u) .
 }
 
 # nginx

@@ -43,6 +43,8 @@ pub(crate) fn root_of(programs: &[&str]) -> Vec<u8> {
         let paths = shown.split_whitespace().filter(|word| word.starts_with('/'));
         files.extend(paths.map(PathBuf::from));
     }
+    // The loader needs its cache to find libraries outside of the standard directories.
+    files.push("/etc/ld.so.cache".into());
     files.sort();
     files.dedup();
     for path in files {

@@ -12,9 +12,9 @@ root_of() (
     tar -c .
 )
 
-# Copies programs and the libraries that they load.
+# Copies programs, the libraries that they load, and the loader's cache, which finds libraries outside of the standard directories.
 # shellcheck disable=SC2046 # ldd lists several files.
-programs() { cp -L --parents "$@" $(ldd "$@" | grep -o '[[:space:]]/[^ ]*' | sort -u) .; }
+programs() { cp -L --parents /etc/ld.so.cache "$@" $(ldd "$@" | grep -o '[[:space:]]/[^ ]*' | sort -u) .; }
 
 add_mariadb() {
     programs /usr/sbin/mariadbd /usr/bin/my_print_defaults
