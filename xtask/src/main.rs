@@ -534,14 +534,19 @@ fn prose() -> Result<()> {
         Some(program) => program,
         None => tools::go_program("vale", "github.com/errata-ai/vale/v3/cmd/vale@v3.13.1")?,
     };
-    let mut vale = Command::new(program);
-    vale.args([
-        "--no-global",
-        "--output=line",
-        "--glob=!{target,web/node_modules,**/target}/**",
-        ".",
-    ]);
-    run(vale.current_dir(root()))
+    // Vale is given files, because it would follow the symbolic links below `target`, even if it
+    // is told to ignore that directory.
+    let mut find = find_sources();
+    find.args(["(", "-name", "*.md", "-o", "-name", "*.rs", ")", "-exec"]).arg(program);
+    run(find.args(["--no-global", "--output=line", "{}", "+"]))
+}
+
+/// Starts a `find` command for the repository that skips build output and installed packages.
+fn find_sources() -> Command {
+    let mut find = Command::new("find");
+    find.args([".", "(", "-name", "target", "-o", "-name", "node_modules", ")", "-prune", "-o"]);
+    find.current_dir(root());
+    find
 }
 
 /// Checks every shell script with shellcheck: conda-forge's if it can be had, and otherwise
@@ -551,11 +556,10 @@ fn shell_scripts() -> Result<()> {
         Some(program) => program,
         None => install(&[("shellcheck", "shellcheck")]).map(|()| "shellcheck".into())?,
     };
-    let mut find = Command::new("find");
-    find.args([".", "(", "-name", "target", "-o", "-name", "node_modules", ")", "-prune", "-o"]);
+    let mut find = find_sources();
     find.args(["(", "-name", "*.sh", "-o", "-path", "./.ci/*", "-o"]);
     find.args(["-path", "./packaging/debian/p*", ")", "-exec"]).arg(program).args(["{}", "+"]);
-    run(find.current_dir(root()))
+    run(&mut find)
 }
 
 /// Checks the workflows for GitHub with actionlint, and the examples against the inputs and outputs
