@@ -31,7 +31,7 @@ async function confirm(page: Page) {
 async function dashboard(page: Page) {
   const user = page.getByRole("region", { name: "Account" });
   const refusal = page
-    .getByText(/fits|begin again|start the login again|not begun|not started in this tab/i)
+    .getByText(/matches this login|start the login again|not started in this tab/i)
     .first();
   const finishing = page.waitForRequest(/login\/browser\/finish$/);
   await page.getByRole("button", { name: "Log in with company" }).click();
