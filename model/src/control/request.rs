@@ -1,6 +1,8 @@
 //! The requests of the control API, each with the type of its response.
 
 mod levels;
+#[macro_use]
+mod macros;
 mod steering;
 
 use super::builds::{BuildPlan, WantedBuild};
@@ -43,62 +45,6 @@ pub use steering::Steering;
 /// A request to the managers. This trait defines the response type for both callers and handlers.
 pub trait Request: Into<ControlRequest> {
     type Response: Response;
-}
-
-/// Generates a struct and a [`ControlRequest`] variant from each row `Name fields -> response;`.
-macro_rules! requests {
-    ($($(#[$attr:meta])* $name:ident $(($id:ty))? $({ $($fields:tt)* })? -> $response:ty;)*) => {
-        /// Any control request, in the form in which it is sent.
-        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-        pub enum ControlRequest {
-            $($name($name),)*
-        }
-
-        /// The position of a request in the list given to `requests!`.
-        #[derive(PartialEq, PartialOrd)]
-        enum Row {
-            $($name,)*
-        }
-
-        impl ControlRequest {
-            const fn row(&self) -> Row {
-                match self {
-                    $(Self::$name(_) => Row::$name,)*
-                }
-            }
-        }
-
-        $(
-            request_struct! {
-                $(#[$attr])*
-                #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-                $name $(($id))? $({ $($fields)* })?
-            }
-
-            impl Request for $name {
-                type Response = $response;
-            }
-
-            impl From<$name> for ControlRequest {
-                fn from(request: $name) -> Self {
-                    Self::$name(request)
-                }
-            }
-        )*
-    };
-}
-
-macro_rules! request_struct {
-    ($(#[$attr:meta])* $name:ident $(($id:ty))?) => {
-        $(#[$attr])*
-        pub struct $name $((pub $id))?;
-    };
-    ($(#[$attr:meta])* $name:ident { $($(#[$field_attr:meta])* $field:ident: $type:ty,)* }) => {
-        $(#[$attr])*
-        pub struct $name {
-            $($(#[$field_attr])* pub $field: $type,)*
-        }
-    };
 }
 
 // The order of the rows is the order on the wire: append only.
