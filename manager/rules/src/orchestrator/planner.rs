@@ -276,6 +276,7 @@ impl<'a> Planner<'a, '_> {
     fn replace(&mut self) {
         let inputs = self.inputs;
         let mut has_prepared = false;
+        let oldest = self.live.iter().map(|it| it.generation).min().unwrap_or(u64::MAX);
         for old in self.live.clone() {
             let Some(reason) = old.reason else { continue };
             if old.task.runs_at_most_once() || (old.task.of_job && reason.is_planned()) {
@@ -289,7 +290,9 @@ impl<'a> Planner<'a, '_> {
             // can no longer be created.
             let is_kept = !factory.is_current()
                 || (keeps_versions(inputs.service) && staying(old.generation).is_some());
-            let generation = if is_kept { old.generation } else { u64::MAX };
+            // The slot keeps only its oldest version. A later outdated task is only serving until a
+            // task of that version does, and a successor of its own version would be stopped.
+            let generation = if is_kept && old.generation != u64::MAX { oldest } else { u64::MAX };
             let new = staying(generation).map(|it| it.task);
             let is_over = match reason {
                 Reason::NodeLost => self.fail_over(old.task, new, generation),
@@ -301,7 +304,10 @@ impl<'a> Planner<'a, '_> {
             if is_over {
                 self.has_lost_task |= new.is_none();
                 self.stop(old.task);
-            } else if new.is_none() && !std::mem::replace(&mut has_prepared, true) {
+            } else if new.is_none()
+                && generation >= old.generation
+                && !std::mem::replace(&mut has_prepared, true)
+            {
                 self.pass.actions.extend(factory.prepare(self.slot.key, self.not_before));
             }
         }
