@@ -274,7 +274,7 @@ impl Fingerprint<'_> {
             ready,
             restarts,
             exits,
-            container: _,
+            container,
             ports: _,
             refusals,
             pulled_bytes: _,
@@ -287,6 +287,8 @@ impl Fingerprint<'_> {
             proof,
         } = status;
         self.add((state, ready, proof, awaits_port, refusals.is_empty()));
+        // The planner asks whether a stopped task has run.
+        self.add(*state == TaskState::Shutdown && container.is_some());
         if !state.is_terminal() {
             let crashes = exits.iter().filter(|exit| exit.is_crash()).count();
             self.add((

@@ -221,7 +221,9 @@ impl<'a> Slot<'a> {
             return None;
         }
         let is_earlier = |old: &&Task| old.meta.created_at <= new.meta.created_at;
-        let last = stopped().rfind(is_earlier)?;
+        // Prefer a task that has run. A later one may be a successor that a rollback has discarded.
+        let has_run = |old: &&Task| is_earlier(old) && old.status.container.is_some();
+        let last = stopped().rfind(has_run).or_else(|| stopped().rfind(is_earlier))?;
         // Compare generations and not only version numbers, because a rollback keeps tasks whose
         // version number is lower than their successors'.
         let version = |task| generation(proofs.state, proofs.service, task);
