@@ -240,9 +240,11 @@ impl<'a> Progress<'a> {
                 && task.volumes.is_empty()
                 && (spec.down_limit_ms.is_none() || self.is_unproven(task))
         };
-        spec.mode != ServiceMode::Global
-            && step.tasks.live().next().is_some()
-            && step.tasks.live().all(can_move)
+        // A slot without a live task is filled once its stopped tasks are given up.
+        let is_empty = step.tasks.live().next().is_none();
+        let awaited = |task: &&Task| if is_empty { holds_node(task) } else { is_live(task) };
+        let mut tasks = step.tasks.all().filter(awaited).peekable();
+        spec.mode != ServiceMode::Global && tasks.peek().is_some() && tasks.all(can_move)
     }
 
     /// Whether the outdated task is the replacement for a lost or moved task, and is expected to
