@@ -1,6 +1,7 @@
 //! The macros that turn the list of requests into types.
 
-/// Generates a struct and a [`super::ControlRequest`] variant from each row `Name fields -> response;`.
+/// Generates a struct and a [`super::ControlRequest`] variant from each row of the form
+/// `Name fields -> response;`.
 macro_rules! requests {
     ($($(#[$attr:meta])* $name:ident $(($id:ty))? $({ $($fields:tt)* })? -> $response:ty;)*) => {
         /// Any control request, in the form in which it is sent.
