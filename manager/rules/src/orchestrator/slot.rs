@@ -8,6 +8,7 @@ use crate::Pass;
 use crate::data::task_data::is_abandoned;
 use crate::task::placement_admits;
 use crate::task::proof::Proofs;
+use shoal_model::service::UpdateState;
 use shoal_model::spec::{NodeNetwork, OnPartition};
 use shoal_model::task::proof::Proof;
 use shoal_model::{Service, ServiceMode, Task, TaskState, Timestamp};
@@ -39,7 +40,7 @@ pub(crate) struct Vacancy<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gap {
     Update,
-    /// The task was replaced by one of its own version.
+    /// The task had to leave its node.
     Move,
 }
 
@@ -228,17 +229,23 @@ impl<'a> Slot<'a> {
         // version number is lower than their successors'.
         let version = |task| generation(proofs.state, proofs.service, task);
         let is_kept = |old: &Task| old.id == last.id && version(last) == version(new);
+        let is_evicted = |old: &Task| {
+            let node = old.node_id.and_then(|id| proofs.state.node(id));
+            node.is_some_and(|node| !placement_admits(node, &old.spec.placement))
+        };
+        // During a rollback, a drain gives an outdated task a successor of the current version.
+        let is_rollback_paused = (proofs.service.unfinished_update())
+            .is_some_and(|status| status.state == UpdateState::RollbackPaused);
         let is_moved = |old: &Task| {
-            (old.spec_version == new.spec_version || is_kept(old)) && !is_unproven_trial(old)
+            let is_same_version = old.spec_version == new.spec_version || is_kept(old);
+            (is_same_version || (is_rollback_paused && is_evicted(old))) && !is_unproven_trial(old)
         };
         // A failing successor blocks the rest of the drain that created it, unless the slot was
         // already failing before.
         let is_written_off = |old: &Task| {
-            let node = old.node_id.and_then(|id| proofs.state.node(id));
             is_moved(old)
                 && (ended_badly(new) || !new.status.has_had_no_fault())
-                && (was_crashing(old)
-                    || node.is_none_or(|node| placement_admits(node, &old.spec.placement)))
+                && (was_crashing(old) || !is_evicted(old))
         };
         if is_written_off(last) {
             return None;

@@ -336,3 +336,15 @@ fn a_drain_goes_on_in_a_paused_update_whose_old_version_cannot_be_made_any_more(
     });
     play(&mut world, "wait 6, = web.1@b");
 }
+
+#[test]
+fn a_drain_keeps_to_the_parallelism_while_a_rollback_is_paused() {
+    let mut world = World::new();
+    play(&mut world, "node a, service web 3 monitor=5, node b, wait 10");
+    world.release("web", |spec| spec.task.force_update += 1);
+    world.change_service("web", |service| {
+        service.update_status.as_mut().unwrap().state = UpdateState::RollbackPaused;
+    });
+    play(&mut world, "drain a, = web.1@b/2 web.2@a web.2@b:ready/2 web.3@a web.3@b:ready/2");
+    play(&mut world, "wait 20, = web.1@b/2 web.2@b/2 web.3@b/2");
+}
