@@ -4,6 +4,7 @@
 
 use crate::task::{is_behind_broken_path, is_serving};
 use crate::{Moment, Pass};
+use shoal_model::task::ExitRecord;
 use shoal_model::task::proof::{Proof, ProofTimes};
 use shoal_model::{NodeState, Service, Task};
 use shoal_store::State;
@@ -29,10 +30,27 @@ pub(crate) const fn is_watched(task: &Task) -> bool {
 impl Proofs<'_> {
     /// Returns how long the task is known to have served.
     pub fn of(self, task: &Task) -> Proof {
-        if task.proof_times.is_some() {
-            return task.status.proof;
+        match task.status.proof {
+            _ if task.proof_times.is_none() => {
+                self.inferred(task).map_or(Proof::None, |(times, served)| times.proof_after(served))
+            }
+            Proof::None if self.has_completed_a_run(task) => Proof::MinHealthy,
+            reported => reported,
         }
-        self.inferred(task).map_or(Proof::None, |(times, served)| times.proof_after(served))
+    }
+
+    /// Whether a moved task has exited with 0, as the task that it replaces does. Such a worker
+    /// runs in short rounds, and may never serve for the minimum healthy time without a break.
+    fn has_completed_a_run(self, task: &Task) -> bool {
+        let exits_cleanly = |it: &Task| it.status.exits.last().is_some_and(ExitRecord::is_success);
+        let is_predecessor = |it: &&Task| it.meta.created_at < task.meta.created_at;
+        task.monitor_ns.is_none()
+            && exits_cleanly(task)
+            && self
+                .state
+                .tasks_beside(task)
+                .filter(is_predecessor)
+                .any(|old| old.spec_version == task.spec_version && exits_cleanly(old))
     }
 
     /// Whether the task may take over its slot: it is serving on a reachable node, and has either
@@ -50,7 +68,7 @@ impl Proofs<'_> {
     /// [`Self::of`], this is not invalidated by a later change to its node, such as a drain.
     pub(crate) fn has_served(self, task: &Task) -> bool {
         if task.proof_times.is_some() {
-            return task.status.proof > Proof::None;
+            return self.of(task) > Proof::None;
         }
         let served = self.now.age(task.serving_since());
         task.status.has_flapped()

@@ -49,6 +49,37 @@ fn a_drain_repeats_a_job_only_if_its_container_has_failed() {
 }
 
 #[test]
+fn a_drain_does_not_wait_for_a_worker_that_always_exits_with_0() {
+    let exit_with_0 = |world: &mut World, node: &str| {
+        let (at, cause, node_id) = (world.wall(), ExitCause::Program, world.node(node));
+        let exit =
+            ExitRecord { container_id: None, at, exit_code: 0, reason: String::new(), cause };
+        let reports = world.running().filter(|task| task.node_id == Some(node_id)).map(|task| {
+            let status = Box::new(TaskStatus { exits: vec![exit.clone()], ..task.status.clone() });
+            StoreAction::SetTaskStatus { task_id: task.id, status }
+        });
+        world.apply(reports.collect());
+        world.settle();
+    };
+    for (order, before, after) in [
+        ("start-first", "w.1@a w.1@b w.2@a w.2@b:ready", "w.1@b w.2@a w.2@b"),
+        ("", "w.1@b w.2@a w.2@b:ready", "w.1@b w.2@b"),
+    ] {
+        // If only the successor exits, it may lack something on its new node.
+        for (has_old_exited, expected) in [(true, after), (false, before)] {
+            let mut world = World::new();
+            play(&mut world, &format!("node a, service w 2 monitor=30 {order}, node b"));
+            if has_old_exited {
+                exit_with_0(&mut world, "a");
+            }
+            play(&mut world, &format!("drain a, = {before}"));
+            exit_with_0(&mut world, "b");
+            play(&mut world, &format!("= {expected}"));
+        }
+    }
+}
+
+#[test]
 fn the_node_with_the_most_broken_paths_is_blamed() {
     let mut world = World::new();
     play(&mut world, "node a, service web 1, node b, node c, node d, kill d, wait 5");
