@@ -124,12 +124,14 @@ async fn drain_all(
     let mut begun = BTreeMap::new();
     let marked = for_each(nodes, async |name| {
         let node: Node = client.get(&["nodes", &resolved(client, name).await?]).json().await?;
+        let look = async || if detach { Ok(None) } else { progress(client, &node.id).await };
+        let mut before = Vec::from_iter(look().await?);
         if move_volumes {
             drain::move_away(client, &node.id).await?;
+            before.extend(look().await?);
         }
-        let before = if detach { None } else { progress(client, &node.id).await? };
         drain_one(client, &node.id, request).await?;
-        begun.insert(name.to_owned(), (node.id, before));
+        begun.insert(name.to_owned(), (node.id.clone(), before));
         Ok(())
     })
     .await;
@@ -139,8 +141,8 @@ async fn drain_all(
         if !detach {
             follow_drain(client, id, |text| eprintln!("{name}: {text}")).await?;
         }
-        match before {
-            Some(before) => Follower::new(name, before.clone()).follow(client, id).await?,
+        match Follower::new(name, before) {
+            Some(follower) => follower.follow(client, id).await?,
             None => eprintln!(
                 "{name}: its tasks now move to other nodes that can run them, and it gets no new ones. \
                  `shoal node ps {name}` shows which are left."

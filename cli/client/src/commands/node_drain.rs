@@ -33,10 +33,12 @@ pub(super) async fn progress(client: &Client, node_id: &str) -> Result<Option<Dr
 }
 
 impl<'a> Follower<'a> {
-    /// `before` is the node's state before the drain.
-    pub(super) fn new(name: &'a str, before: DrainProgress) -> Self {
-        let moved = before.running.iter().cloned().collect();
-        Self { name, moved, unmoved: before.running, last_line: String::new() }
+    /// `before` has the node's states before the drain, oldest first. There are two if the command
+    /// has moved volumes, whose tasks it must wait for too. `None` if there is no state.
+    pub(super) fn new(name: &'a str, before: &[DrainProgress]) -> Option<Self> {
+        let moved = before.iter().flat_map(|state| &state.running).cloned().collect();
+        let unmoved = before.last()?.running.clone();
+        Some(Self { name, moved, unmoved, last_line: String::new() })
     }
 
     /// Waits for the end of the drain.
@@ -148,7 +150,7 @@ mod tests {
     #[test]
     fn a_drain_waits_only_for_the_replacements_of_tasks_that_worked() {
         let before = DrainProgress { running: list("web.1"), ..DrainProgress::default() };
-        let mut follower = Follower::new("a", before);
+        let mut follower = Follower::new("a", &[before]).unwrap();
         let starting = |names| DrainProgress { starting: list(names), ..DrainProgress::default() };
         let line = "starting elsewhere: web.1".to_owned();
         assert_eq!(look(&mut follower, 9, starting("web.1 broken.1")), (false, line));
@@ -157,12 +159,23 @@ mod tests {
     }
 
     #[test]
+    fn a_drain_waits_for_a_task_that_has_moved_with_its_volume() {
+        let before = DrainProgress { running: list("db.3"), ..DrainProgress::default() };
+        let mut follower = Follower::new("a", &[before, DrainProgress::default()]).unwrap();
+        let starting = DrainProgress { starting: list("db.3"), ..DrainProgress::default() };
+        let line = "starting elsewhere: db.3".to_owned();
+        assert_eq!(look(&mut follower, 9, starting), (false, line));
+        assert_eq!(look(&mut follower, 0, DrainProgress::default()), (true, String::new()));
+    }
+
+    #[test]
     fn the_timeout_is_reported_and_only_a_job_that_is_left_fails_the_command() {
         let before = DrainProgress { running: list("web.1"), ..DrainProgress::default() };
-        let (is_over, said) = look(&mut Follower::new("a", before), 0, DrainProgress::default());
+        let (is_over, said) =
+            look(&mut Follower::new("a", &[before]).unwrap(), 0, DrainProgress::default());
         assert!(is_over && said.ends_with("stopped now: web.1"), "{said}");
         let job = || DrainProgress { unrestartable: list("migrate.1"), ..DrainProgress::default() };
-        let mut follower = Follower::new("a", job());
+        let mut follower = Follower::new("a", &[job()]).unwrap();
         assert_eq!(look(&mut follower, 1, job()), (false, "finishing: migrate.1".to_owned()));
         let (is_over, said) = look(&mut follower, 0, job());
         assert!(is_over && said.starts_with("error: node `a` is not empty"), "{said}");
