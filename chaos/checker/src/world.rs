@@ -204,6 +204,7 @@ impl World {
             failover_time: times.down_limit.max(fence.unwrap_or_default()),
             nodes: self.workers.iter().zip(1..).map(|(it, n)| self.observed_node(it, n)).collect(),
             processes: self.processes(),
+            unreported_exits: Vec::new(),
         }
     }
 

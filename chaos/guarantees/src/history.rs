@@ -418,8 +418,11 @@ fn updated(
         history.could_be_spared = seen.can_spare_a_task(service.peak_capacity);
         history.rotation = if is_down { Rotation::GivenUp } else { Rotation::Left };
         let budget = seen.service.parallelism;
+        let in_rotation = seen.processes.iter().filter(|it| it.is_in_rotation).map(|it| it.slot);
+        let unnoticed = service.unnoticed_members.iter().map(|(slot, _)| *slot);
+        let unreported = seen.unreported_exits.iter().copied();
         let available =
-            seen.slots_with(|other| other.is_in_rotation) + service.unnoticed_members.len() as u64;
+            BTreeSet::from_iter(in_rotation.chain(unnoticed).chain(unreported)).len() as u64;
         history.exceeds_budget =
             seen.service.is_group() && !is_down && budget > 0 && available + budget < seen.wanted();
     }

@@ -19,6 +19,9 @@ pub struct Observation {
     /// The programs that really run, on any node. Those of a canary are left out until it is
     /// promoted.
     pub processes: Vec<Process>,
+    /// The slots whose program has exited, while the managers have kept its task in rotation until
+    /// this instant because no report had reached them.
+    pub unreported_exits: Vec<u64>,
 }
 
 /// A service's desired state, and the reported state of its update.

@@ -60,6 +60,8 @@ pub(super) struct ServiceObserver {
     monitor: Monitor,
     /// The history of each program, keyed by its task and its start time.
     pasts: BTreeMap<(TaskId, Duration), Past>,
+    /// The tasks that were in rotation at the last observation.
+    in_rotation: BTreeSet<TaskId>,
     /// Since when each task has been out of rotation.
     left_at: BTreeMap<TaskId, Duration>,
     /// The versions that have been the service's desired version. Any other version belongs to a
@@ -87,6 +89,7 @@ impl ServiceObserver {
             shape,
             monitor: Monitor::new(Limits { reaction: REACTION, replacement: REPLACEMENT + own }),
             pasts: BTreeMap::new(),
+            in_rotation: BTreeSet::new(),
             left_at: BTreeMap::new(),
             versions: BTreeSet::new(),
             recent_canaries: BTreeMap::new(),
@@ -134,6 +137,7 @@ impl ServiceObserver {
             failover_time: self.failover_time,
             nodes: scene.workers.to_vec(),
             processes,
+            unreported_exits: self.unreported_exits(scene),
         };
         self.note_changes(scene.world, &seen);
         let mut violations = self.monitor.observe(&seen);
@@ -209,6 +213,17 @@ impl ServiceObserver {
                 traffic::end_requests(scene.world, task.id);
             }
         }
+    }
+
+    /// Returns the slots whose task has no program, but was in rotation at the last observation. If
+    /// the task has left rotation since, the observer can't tell whether that preceded a stop.
+    fn unreported_exits(&mut self, scene: &Scene<'_>) -> Vec<u64> {
+        let has_program = |id| scene.running.iter().any(|(_, container)| container.task_id == id);
+        let tasks = || scene.state.tasks_by_service(self.id);
+        let now = tasks().filter(|task| in_rotation(scene.state, task)).map(|task| task.id);
+        let before = std::mem::replace(&mut self.in_rotation, now.collect());
+        let exited = tasks().filter(|task| before.contains(&task.id) && !has_program(task.id));
+        exited.map(|task| task.slot).collect()
     }
 
     fn note(&mut self, sighting: Sighting, is_seen: bool) {

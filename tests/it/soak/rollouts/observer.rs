@@ -271,6 +271,7 @@ impl State {
             failover_time: if self.service.is_fenced { FENCED_FAILOVER } else { FAILOVER },
             nodes: members.map(|(member, number)| member.node(number, sample, report)).collect(),
             processes: Vec::new(),
+            unreported_exits: Vec::new(),
         };
         seen.processes = sample.programs.iter().map(|it| self.process(it, report, &seen)).collect();
         seen
