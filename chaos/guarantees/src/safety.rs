@@ -49,7 +49,13 @@ pub(crate) fn given_up_task_stops(seen: &Observation, history: &History) -> Opti
 /// still starting is exempt, because it accepts no connections.
 pub(crate) fn connections_drain_before_stop(stop: &Stop<'_>) -> Option<String> {
     let accepts = stop.process.gets_connections && stop.history.phase != Phase::Starting;
-    (accepts && stop.history.rotation != Rotation::GivenUp)
+    let is_given_up = match stop.history.rotation {
+        Rotation::GivenUp => true,
+        // A node that has rebooted restarts its tasks before it learns that they were given up.
+        Rotation::Never => stop.history.was_declared_down,
+        Rotation::In | Rotation::Left => false,
+    };
+    (accepts && !is_given_up)
         .then(|| format!("{} is stopped while a node sends it new connections", stop.process))
 }
 

@@ -55,6 +55,7 @@ fn first_observation() -> Observation {
         failover_time: Duration::from_secs(16),
         nodes: (1..=3).map(node).collect(),
         processes: Vec::new(),
+        unreported_exits: Vec::new(),
     }
 }
 
@@ -84,6 +85,8 @@ fn change_cluster(seen: &mut Observation, words: &[&str]) {
         "heal" => (node.contact, node.is_declared_down) = (Contact::Connected, false),
         "drain" => node.is_eligible = false,
         "unreachable" => node.is_unreachable = true,
+        "unreported" => seen.unreported_exits.push(number),
+        "reported" => seen.unreported_exits.clear(),
         "leader" => seen.has_leader = number > 0,
         "wait" => seen.now += Duration::from_secs(number),
         other => panic!("not a step: {other}"),
@@ -110,6 +113,7 @@ fn change_task(seen: &mut Observation, verb: &str, name: &str) {
     let process = &mut seen.processes[index];
     match verb {
         "start" => {}
+        "answer" => process.phase = Phase::Serving,
         "serve" => (process.phase, process.is_in_rotation) = (Phase::Serving, true),
         "leave" => process.is_in_rotation = false,
         "connect" => process.gets_connections = true,
@@ -160,6 +164,9 @@ fn a_task_is_not_stopped_while_it_has_clients() {
     check(&format!("{leaving}; request 1.1@1; stop 1.1@1"), &[G::OpenRequestsFinish]);
     let blip = "connect 1.1@1; request 1.1@1; down 1; heal 1; stop 1.1@1";
     check(&format!("{leaving}; {blip}"), &[G::ConnectionsDrainBeforeStop]);
+    let restarted = "exit 1.1@1; answer 1.1@1; connect 1.1@1; heal 1; stop 1.1@1";
+    check(&format!("serve 1.1@1; down 1; {restarted}"), &[]);
+    check(&format!("serve 1.1@1; cut 1; {restarted}"), &[G::ConnectionsDrainBeforeStop]);
 }
 
 #[test]
@@ -205,6 +212,10 @@ fn a_group_loses_no_second_member() {
     let died = format!("{group}; cut 3; exit 3.1@3");
     check(&format!("{died}; leave 1.1@1; stop 1.1@1"), &[]);
     check(&format!("{died}; down 3; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
+    // They learn of a crash from the report of the member's node.
+    let crashed = format!("{group}; exit 3.1@3; unreported 3");
+    check(&format!("{crashed}; leave 1.1@1; reported; stop 1.1@1"), &[]);
+    check(&format!("{crashed}; reported; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
 }
 
 #[test]
