@@ -571,6 +571,9 @@ impl Rounds {
                 leased: wanted.leased,
             };
             let (in_force, result) = self.round(&worker, &view, anew).await;
+            if let Some((_, prober)) = &*worker.prober.lock() {
+                prober.set_has_endpoints(!state.endpoints.is_empty());
+            }
             let kept = worker.memory.keep(|learnt| {
                 learnt.lease_lost = !view.leased;
                 learnt.suspects.clone_from(&view.suspects);

@@ -3,6 +3,9 @@
 //! A node with many peers *rests* while it sends no traffic into the mesh, which means that it
 //! probes only a few peers per period. The first outgoing packet, or an unanswered probe, restores
 //! the full rate. No peer becomes a suspect during a rest.
+//!
+//! A node that knows of no endpoint has no traffic to take away from a dead peer. It rests however
+//! few peers it has, and does not wake up between probes.
 
 use super::sizes::SizeSearch;
 use shoal_model::NodeId;
@@ -15,12 +18,14 @@ use std::time::Duration;
 const PEERS_AT_FULL_RATE: u32 = 200;
 
 /// The number of peers that are probed together, which saves wake-ups. During a rest, only this
-/// many are probed in each period, so a node with no more peers than this never rests.
+/// many are probed in each period.
 const PEERS_PER_TURN: u32 = 4;
 /// A rest begins when there has been neither traffic nor a missing answer for this long.
 const REST_AFTER: Duration = Duration::from_secs(5);
 /// The longest time between two probes of a peer during a rest.
 const REST_PERIOD_MAX: Duration = Duration::from_secs(10);
+/// The shortest time between two probes of a peer during a rest without endpoints.
+const EMPTY_REST_PERIOD_MIN: Duration = Duration::from_secs(2);
 
 /// The timing of a detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,6 +139,8 @@ pub struct Detector {
     /// mode with a reduced probe rate).
     stirred_at: Duration,
     rests: bool,
+    /// Whether the node knows of any task or container in an overlay network.
+    has_endpoints: bool,
 }
 
 impl Detector {
@@ -149,6 +156,7 @@ impl Detector {
             packets: None,
             stirred_at: Duration::ZERO,
             rests: false,
+            has_endpoints: true,
         }
     }
 
@@ -194,10 +202,20 @@ impl Detector {
         }
     }
 
-    /// Whether there are enough peers for the probe rate to be reduced while the node is idle. Only
-    /// then is it worth calling [`Self::observe_traffic`] in each period.
+    /// Records whether the node knows of any task or container in an overlay network. Returns
+    /// whether that has changed, in which case the full probe rate is restored.
+    pub fn set_has_endpoints(&mut self, now: Duration, has_endpoints: bool) -> bool {
+        let is_new = std::mem::replace(&mut self.has_endpoints, has_endpoints) != has_endpoints;
+        if is_new {
+            self.stir(now);
+        }
+        is_new
+    }
+
+    /// Whether the probe rate can be reduced while the node is idle. Only then is it worth calling
+    /// [`Self::observe_traffic`].
     pub fn can_rest(&self) -> bool {
-        self.peers.len() > PEERS_PER_TURN as usize
+        self.peers.len() > PEERS_PER_TURN as usize || !self.has_endpoints
     }
 
     /// Records the total number of packets, other than probes, that the node has sent into the
@@ -255,7 +273,8 @@ impl Detector {
         if self.rests && self.peers.values().any(|peer| !peer.suspect && is_late(peer)) {
             self.stir(now);
         }
-        let rest_period = self.rests.then(|| self.asked.period * self.turns());
+        let period_min = if self.has_endpoints { Duration::ZERO } else { EMPTY_REST_PERIOD_MIN };
+        let rest_period = self.rests.then(|| period_min.max(self.asked.period * self.turns()));
         let mut due = Vec::new();
         for (id, peer) in &mut self.peers {
             if peer.next_at > now {
@@ -363,9 +382,12 @@ impl Detector {
             // Ignore deadlines that have passed. A peer that is past its deadline but not suspected
             // exists only while this node assumes that it is itself cut off.
             .filter(|deadline| *deadline > now);
-        // While resting, the detector wakes at least once in each period, to look for traffic that
-        // ends the rest.
-        probes.chain(silences).chain(self.rests.then_some(now + self.asked.period)).min()
+        // A rest ends when a response is late. With endpoints, the detector also wakes once in each
+        // period, to look for traffic.
+        let awaited = self.peers.values().filter(|peer| !peer.suspect && self.rests);
+        let late = awaited.filter_map(|peer| Some(peer.waits_since? + self.asked.doubt_after()));
+        let traffic = (self.rests && self.has_endpoints).then_some(now + self.asked.period);
+        probes.chain(silences).chain(late).chain(traffic).min()
     }
 
     /// The probe state of each peer.

@@ -50,7 +50,7 @@ pub struct Prober {
 #[derive(Debug)]
 struct Shared {
     detector: Mutex<Detector>,
-    /// Signals that the set of peers has changed.
+    /// Signals that the peers or the probe rate have changed.
     changed: Notify,
     started: Instant,
 }
@@ -109,6 +109,15 @@ impl Prober {
         let now = self.shared.now();
         self.shared.detector().set_peers(now, peers);
         self.shared.changed.notify_one();
+    }
+
+    /// Records whether the node knows of any task or container in an overlay network. Without one,
+    /// the peers are probed less often.
+    pub fn set_has_endpoints(&self, has_endpoints: bool) {
+        let now = self.shared.now();
+        if self.shared.detector().set_has_endpoints(now, has_endpoints) {
+            self.shared.changed.notify_one();
+        }
     }
 
     /// Watches the set of suspected peers.

@@ -348,3 +348,40 @@ fn four_peers_share_one_timer_although_they_came_one_after_another() {
     }
     assert_eq!(now - start, Duration::from_secs(1), "five wake-ups in a second");
 }
+
+fn without_endpoints(peers: u8) -> Story {
+    let mut story = Story { traffic: Some((0, 0)), ..Story::of(peers) };
+    story.detector.set_has_endpoints(Duration::ZERO, false);
+    story.run(10_000);
+    story
+}
+
+#[test]
+fn a_node_without_endpoints_probes_rarely_until_it_learns_of_one() {
+    let mut story = without_endpoints(4);
+    assert_eq!(story.probes_per_second(), 2);
+    story.detector.set_has_endpoints(Duration::from_millis(story.now_ms), true);
+    assert_eq!(story.probes_per_second(), 20);
+    story.answers.remove(&3);
+    story.time_to(&[3], 720);
+}
+
+#[test]
+fn a_node_without_endpoints_wakes_only_for_its_probes_and_finds_a_dead_peer() {
+    let Story { mut detector, now_ms, .. } = without_endpoints(4);
+    let mut now = Duration::from_millis(now_ms);
+    let mut wake = |dead: Option<NodeId>| {
+        now = detector.next_at(now).unwrap();
+        for ping in detector.tick(now).into_iter().filter(|ping| Some(ping.node_id) != dead) {
+            detector.answer(now, ping.address, ping.sequence);
+        }
+        (now, detector.suspects())
+    };
+    let (first, _) = wake(None);
+    let (second, _) = wake(None);
+    assert_eq!(second - first, Duration::from_secs(2));
+    let mut wakes = std::iter::repeat_with(|| wake(Some(node(3)))).take(20);
+    let (found_at, suspects) = wakes.find(|(_, suspects)| !suspects.is_empty()).unwrap();
+    assert_eq!(suspects, BTreeSet::from([node(3)]));
+    assert!(found_at - second <= Duration::from_millis(3_200), "{:?}", found_at - second);
+}
