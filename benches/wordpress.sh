@@ -39,6 +39,7 @@ cgroup=$(inside manager1 pgrep -af ' daemon ' | sed -n 's/.*--cgroup-parent[ =]\
 inside manager1 sh -ec 'mount -t tmpfs none /etc/docker; setsid -f dockerd "$@" >/dev/null 2>&1' - \
     --data-root "$work/docker" --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "${cgroup:?}/docker" 3>&-
 soon in_docker docker version
+echo "version: Docker $(in_docker docker version --format '{{.Server.Version}}')"
 for name in mariadb wordpress nginx traefik; do
     root_of $name >$name.tar
     for engine in shoal 'in_docker docker'; do $engine import -c 'CMD ["sh", "-e", "/start"]' "$work/$name.tar" debian-$name; done

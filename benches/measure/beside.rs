@@ -63,7 +63,7 @@ async fn services(both: [&Hosts; 2], pairs: usize) -> Result<()> {
     {
         let mut subjects = Vec::new();
         for hosts in both {
-            subjects.push(Subject::on(hosts, on_network).await?);
+            subjects.push(Subject::on(hosts, on_network.then_some("vip")).await?);
         }
         let place = if on_network { " on a network" } else { "" };
         let labels = ["create", "remove"].map(|verb| format!("{verb} {replicas} replicas{place}"));

@@ -2,9 +2,11 @@
 //! container is left.
 
 use crate::api::{Api, Sleepers, until};
-use crate::hosts::{Hosts, IMAGE};
+use crate::figures::record_time;
+use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use crate::series::Series;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use std::time::{Duration, Instant};
 
 const REPLICAS: [usize; 4] = [1, 10, 50, 100];
@@ -21,8 +23,9 @@ pub(crate) struct Subject {
 }
 
 /// The number of timed runs per median, after one warm-up run. Quick measurements use twice as
-/// many.
+/// many. Swarm, which takes much longer, gets at most [`SWARM_TIMES_MAX`].
 const TIMES: usize = 5;
+const SWARM_TIMES_MAX: usize = 3;
 
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
     let on_network = match part {
@@ -30,68 +33,48 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
         Some("network") => true,
         Some(other) => bail!("`{other}` is not `network`"),
     };
-    let rival = rival(on_network)?;
-    let hosts = Hosts::start(3, 2).await?;
-    let outcome = series(&hosts, rival, on_network, times.unwrap_or(TIMES)).await;
-    hosts.finish(outcome).await
-}
-
-/// The Docker Swarm that `SHOAL_BENCH_SWARM` names, if any. In a network, its services use `dnsrr`,
-/// because Swarm's virtual IPs need IPVS in the kernel.
-fn rival(on_network: bool) -> Result<Option<Subject>> {
-    let Ok(sockets) = std::env::var("SHOAL_BENCH_SWARM") else {
-        return Ok(None);
-    };
-    let image =
-        std::env::var("SHOAL_BENCH_SWARM_IMAGE").context("SHOAL_BENCH_SWARM_IMAGE is missing")?;
-    let nodes = sockets.split(',').map(Api::new).collect();
-    Ok(Some(Subject { nodes, image, endpoint: on_network.then_some("dnsrr") }))
+    println!("min / median / max; 5 nodes; looked at every 20 ms");
+    for who in Orchestrator::chosen(None)? {
+        let endpoint = on_network.then_some(who.endpoint_mode());
+        let work = async |hosts: &Hosts| series(hosts, who, endpoint, times.unwrap_or(TIMES)).await;
+        who.with_cluster(3, 2, work).await?;
+    }
+    Ok(())
 }
 
 async fn series(
     hosts: &Hosts,
-    rival: Option<Subject>,
-    on_network: bool,
+    who: Orchestrator,
+    endpoint: Option<&'static str>,
     times: usize,
 ) -> Result<()> {
-    hosts.join().await?;
-    let ours = Subject::on(hosts, on_network).await?;
-    if on_network && let Some(rival) = &rival {
-        rival.nodes[0].create_network(NETWORK).await?;
-    }
-    println!("min / median / max; 5 nodes; looked at every 20 ms");
+    let subject = Subject::on(hosts, endpoint).await?;
+    let place = if endpoint.is_some() { "on an overlay" } else { "without a network" };
     for replicas in REPLICAS {
         let times = if replicas <= 10 { times * 2 } else { times };
-        let (created, removed) = ours.repeat(replicas, times).await?;
-        let mut rival_created = Series::default();
-        let mut rival_removed = Series::default();
-        if let Some(rival) = &rival {
-            (rival_created, rival_removed) = rival.repeat(replicas, times.min(3)).await?;
-        }
-        println!("{replicas:>4} create  shoal {created}{}", created.ratio(&rival_created));
-        println!("{replicas:>4} remove  shoal {removed}{}", removed.ratio(&rival_removed));
-        if rival.is_some() {
-            println!("{replicas:>4} create  swarm {rival_created}");
-            println!("{replicas:>4} remove  swarm {rival_removed}");
-        }
+        let times = if who == Orchestrator::Swarm { times.min(SWARM_TIMES_MAX) } else { times };
+        let (created, removed) = subject.repeat(replicas, times).await?;
+        println!("{replicas:>4} create  {who} {created}");
+        println!("{replicas:>4} remove  {who} {removed}");
+        record_time(&format!("start {replicas} {place}"), who.name(), created.median())?;
     }
     Ok(())
 }
 
 impl Subject {
-    /// Returns the Shoal cluster on `hosts`, which must have joined already. Creates [`NETWORK`] if
-    /// `on_network` is set.
-    pub(crate) async fn on(hosts: &Hosts, on_network: bool) -> Result<Self> {
-        // Send requests to the leader, as is done for Swarm.
+    /// Returns the cluster on `hosts`, which must have joined already. Creates [`NETWORK`] if the
+    /// services have an `endpoint` mode.
+    pub(crate) async fn on(hosts: &Hosts, endpoint: Option<&'static str>) -> Result<Self> {
+        // Requests go to the leader.
         let leader = hosts.leader().await?;
         let mut names: Vec<_> =
             hosts.cluster.state.hosts.iter().map(|host| host.name.clone()).collect();
         names.sort_by_key(|name| *name != leader);
         let nodes: Vec<_> = names.iter().map(|name| hosts.api(name)).collect::<Result<_>>()?;
-        if on_network {
+        if endpoint.is_some() {
             nodes[0].create_network(NETWORK).await?;
         }
-        Ok(Self { nodes, image: IMAGE.to_owned(), endpoint: on_network.then_some("vip") })
+        Ok(Self { nodes, image: hosts.image().to_owned(), endpoint })
     }
 
     /// How long it takes to create a service, and to remove it.

@@ -4,9 +4,10 @@
 //! The new services have no tasks. Shoal's have virtual IPs. Swarm's have none, since those
 //! need IPVS in the kernel.
 
-use crate::api::{Api, Sleepers, list};
+use crate::api::{Sleepers, list};
 use crate::figures::record_time;
-use crate::hosts::{Hosts, IMAGE};
+use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use crate::series::Series;
 use anyhow::{Result, ensure};
 use hyper::Method;
@@ -24,44 +25,27 @@ const CREATES: usize = 100;
 const LISTS: usize = 9;
 
 /// Runs the benchmark. `only` restricts it to one orchestrator. By default, Swarm is measured too
-/// if dockerd is installed.
+/// if `dockerd` is on the `PATH`.
 pub(crate) async fn measure(only: Option<&str>, many: Option<usize>) -> Result<()> {
     let many = many.unwrap_or(MANY).max(FEW + CREATES);
-    let has_swarm = only == Some("swarm") || std::path::Path::new("/usr/sbin/dockerd").exists();
     let rows = [
         format!("create among {FEW}"),
         format!("create among {many}"),
         format!("list {many} with status"),
     ];
     println!("min / median / max; {NODES} nodes, one of them a manager");
-    for who in ["shoal", "swarm"] {
-        if only.is_some_and(|only| only != who) || (who == "swarm" && !has_swarm) {
-            continue;
-        }
-        let mut hosts = Hosts::start(1, NODES - 1).await?;
-        let outcome = match who {
-            "shoal" => shoal(&hosts, many).await,
-            _ => swarm(&mut hosts, many).await,
-        };
-        for (what, series) in rows.iter().zip(hosts.finish(outcome).await?) {
+    for who in Orchestrator::chosen(only)? {
+        let work = async |hosts: &Hosts| series(hosts, who.endpoint_mode(), many).await;
+        for (what, series) in rows.iter().zip(who.with_cluster(1, NODES - 1, work).await?) {
             println!("{what:<22} {who} {series}");
-            record_time(what, who, series.median())?;
+            record_time(what, who.name(), series.median())?;
         }
     }
     Ok(())
 }
 
-async fn shoal(hosts: &Hosts, many: usize) -> Result<[Series; 3]> {
-    hosts.join().await?;
-    series(&hosts.api("manager1")?, IMAGE, "vip", many).await
-}
-
-async fn swarm(hosts: &mut Hosts, many: usize) -> Result<[Series; 3]> {
-    let api = hosts.become_swarm(NODES, "127.0.0.0/8").await?;
-    series(&api, &hosts.bring_image_to_swarm().await?, "dnsrr", many).await
-}
-
-async fn series(api: &Api, image: &str, endpoint: &str, many: usize) -> Result<[Series; 3]> {
+async fn series(hosts: &Hosts, endpoint: &str, many: usize) -> Result<[Series; 3]> {
+    let (api, image) = (hosts.api("manager1")?, hosts.image());
     let addresses = json!({ "Config": [{ "Subnet": "10.200.0.0/16" }] });
     api.create_network_as(&json!({ "Name": NETWORK, "Driver": "overlay", "IPAM": addresses }))
         .await?;

@@ -27,8 +27,8 @@ CMD ["wc", "-c", "bundle"]
 "#;
 
 pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
-    let hosts = Hosts::start(1, 0).await?;
-    let outcome = series(&hosts, times.unwrap_or(TIMES)).await;
+    let mut hosts = Hosts::start(1, 0).await?;
+    let outcome = series(&mut hosts, times.unwrap_or(TIMES)).await;
     hosts.finish(outcome).await
 }
 
@@ -45,7 +45,9 @@ fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
             "shoal" => add(name, &[], &argv, &["build"]),
             "docker" => {
                 add("docker, classic", &["env", "DOCKER_BUILDKIT=0"], &argv, &["build"]);
-                add("docker, BuildKit", &["env", "DOCKER_BUILDKIT=1"], &argv, &["build"]);
+                // Attestations would give even a cached build a new image id.
+                let buildkit = ["env", "DOCKER_BUILDKIT=1", "BUILDX_NO_DEFAULT_ATTESTATIONS=1"];
+                add("docker, BuildKit", &buildkit, &argv, &["build"]);
             }
             _ => {}
         }
@@ -56,7 +58,8 @@ fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
     Ok(builders)
 }
 
-async fn series(hosts: &Hosts, times: usize) -> Result<()> {
+async fn series(hosts: &mut Hosts, times: usize) -> Result<()> {
+    hosts.add_docker().await?;
     let builders = builders(hosts)?;
     let dir = tempfile::tempdir()?;
     write_context(dir.path())?;

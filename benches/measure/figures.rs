@@ -1,17 +1,35 @@
 //! Results in a form that `cargo xtask bench report` reads.
 
 use anyhow::Result;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// Appends `WHAT<tab>WHO<tab>VALUE` to the file that `SHOAL_BENCH_FIGURES` names. Without that
-/// variable it does nothing.
-pub(crate) fn record(what: &str, who: &str, value: f64) -> Result<()> {
+/// Appends a line to the file that `SHOAL_BENCH_FIGURES` names. Without that variable it does
+/// nothing.
+fn append(line: &str) -> Result<()> {
     if let Some(path) = std::env::var_os("SHOAL_BENCH_FIGURES") {
         let mut file = std::fs::File::options().append(true).create(true).open(path)?;
-        writeln!(file, "{what}\t{who}\t{value:.3}")?;
+        writeln!(file, "{line}")?;
     }
     Ok(())
+}
+
+/// Records a result as `WHAT<tab>WHO<tab>VALUE`.
+pub(crate) fn record(what: &str, who: &str, value: f64) -> Result<()> {
+    append(&format!("{what}\t{who}\t{value:.3}"))
+}
+
+/// Prints the name and version of a measured program, and records them as `version<tab>TEXT`. It
+/// does so once for each program.
+pub(crate) fn record_version(text: &str) -> Result<()> {
+    static KNOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if !KNOWN.lock().insert(text.to_owned()) {
+        return Ok(());
+    }
+    println!("version: {text}");
+    append(&format!("version\t{text}"))
 }
 
 /// Records a time in milliseconds. Zero, the median of an empty series, means that nothing was

@@ -1,14 +1,21 @@
-//! Hosts with the `dist` build of the daemon.
+//! Simulated hosts that run Shoal's daemon, or Docker's in its place.
 
 use crate::api::{Api, until};
 use crate::busybox::busybox_root;
+use crate::{docker, programs};
 use anyhow::{Context as _, Result, ensure};
+use futures_util::future::try_join_all;
+use serde_json::Value;
 use shoal_playground::{Cluster, ClusterOptions, DaemonOptions, Host};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// The image that [`Hosts::start`] loads onto the hosts.
 pub(crate) const IMAGE: &str = "busybox:latest";
+/// The host that [`Hosts::add_docker`] adds.
+pub(crate) const DOCKER_HOST: &str = "docker";
+/// The last octet of that host's address.
+const DOCKER_NUMBER: u8 = 150;
 
 /// The `shoal` program: `SHOAL_BIN`, or beside this program, where cargo puts it.
 fn shoal_program() -> Result<PathBuf> {
@@ -26,6 +33,7 @@ fn shoal_program() -> Result<PathBuf> {
 pub(crate) struct Hosts {
     pub(crate) cluster: Cluster,
     dir: TempDir,
+    image: String,
 }
 
 impl Hosts {
@@ -47,6 +55,7 @@ impl Hosts {
         flags: &[&str],
     ) -> Result<Self> {
         ensure!(nix::unistd::geteuid().is_root(), "namespaces need root");
+        programs::report_version(&exe)?;
         let dir = tempfile::Builder::new().prefix("shoal-bench-").tempdir()?;
         let options = ClusterOptions {
             dir: dir.path().join("pg"),
@@ -56,12 +65,10 @@ impl Hosts {
             tethered: true,
             daemon: DaemonOptions { args: flags.iter().map(|flag| (*flag).to_owned()).collect() },
         };
-        let archive = dir.path().join("busybox.tar");
-        std::fs::write(&archive, busybox_root())?;
-        let hosts = Self { cluster: Cluster::power_on(options).await?, dir };
-        for host in &hosts.cluster.state.hosts {
-            host.shoal(["import", &archive.display().to_string(), IMAGE]).await?;
-        }
+        std::fs::write(dir.path().join("busybox.tar"), busybox_root())?;
+        let hosts =
+            Self { cluster: Cluster::power_on(options).await?, dir, image: IMAGE.to_owned() };
+        hosts.import_busybox(IMAGE).await?;
         Ok(hosts)
     }
 
@@ -71,72 +78,120 @@ impl Hosts {
         self.wait_whole().await
     }
 
-    /// Replaces the daemon of a host by dockerd, which may pull from `registry` without TLS.
-    pub(crate) async fn become_docker(&mut self, name: &str, registry: &str) -> Result<Api> {
-        let start = r#"mount -t tmpfs tmpfs /run; mkdir -p /etc/docker; mount -t tmpfs tmpfs /etc/docker
-            /usr/sbin/dockerd --data-root "$0/docker" --exec-root /run/docker -H "unix://$0/docker.sock" --insecure-registry $1 \
-                --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$2" >"$0/dockerd.log" 2>&1 </dev/null &
-            for try in $(seq 600); do docker -H "unix://$0/docker.sock" version >/dev/null 2>&1 && exit; sleep 0.1; done
-            tail "$0/dockerd.log" >&2; exit 1"#;
-        let host = self.cluster.host_mut(name)?;
-        host.stop_daemon().await?;
-        let dir = host.dir.display().to_string();
-        host.run(["sh", "-ec", start, &dir, registry, &host.cgroup_parent]).await?;
-        Ok(Api::new(host.dir.join("docker.sock")))
-    }
-
-    /// Imports the files of [`IMAGE`] into a host's dockerd, as an image called `image`.
-    pub(crate) async fn import_into_docker(&self, name: &str, image: &str) -> Result<()> {
-        let host = self.host(name)?;
-        let socket = format!("unix://{}/docker.sock", host.dir.display());
-        let archive = self.dir.path().join("busybox.tar").display().to_string();
-        host.run(["docker", "-H", &socket, "import", &archive, image]).await?;
+    /// Adds the host [`DOCKER_HOST`] with dockerd and [`IMAGE`], if Docker is installed.
+    pub(crate) async fn add_docker(&mut self) -> Result<()> {
+        if docker::is_installed() {
+            self.cluster.add_host(DOCKER_HOST, DOCKER_NUMBER).await?;
+            docker::start(self.host(DOCKER_HOST)?, docker::LOOPBACK).await?;
+            let archive = self.dir.path().join("busybox.tar").display().to_string();
+            self.client(DOCKER_HOST, &["import", &archive, IMAGE]).await?;
+        }
         Ok(())
     }
 
-    /// Replaces the daemons of the first hosts by a Docker Swarm. Returns its manager.
-    pub(crate) async fn become_swarm(&mut self, count: u8, registry: &str) -> Result<Api> {
-        let mut join = "init".to_owned();
-        let first = self.cluster.state.hosts.iter().take(count.into());
-        for name in first.map(|host| host.name.clone()).collect::<Vec<_>>() {
-            self.become_docker(&name, registry).await?;
-            let host = self.host(&name)?;
-            let dir = host.dir.display().to_string();
-            let line = format!(
-                "docker -H unix://{dir}/docker.sock swarm {join} --advertise-addr {}",
-                host.address
-            );
-            let output = host.run(line.split(' ')).await?;
-            if let Some(line) =
-                output.lines().find_map(|line| line.trim().strip_prefix("docker swarm "))
-            {
-                join = line.to_owned();
-            }
-        }
-        Ok(Api::new(self.host("manager1")?.dir.join("docker.sock")))
+    /// Replaces Shoal's daemons by dockerd, which may pull from `registry` without TLS.
+    pub(crate) async fn become_docker(&mut self, registry: &str) -> Result<()> {
+        let nodes = self.cluster.state.hosts.iter_mut().filter(|host| host.daemon_pid.is_some());
+        let replace = nodes.map(async |host| {
+            host.stop_daemon().await?;
+            docker::start(host, registry).await
+        });
+        try_join_all(replace).await.map(drop)
     }
 
-    /// Loads [`IMAGE`] onto all hosts, which must already form a Swarm, and returns its id. Swarm
-    /// queries a registry for every task unless the image is referenced by its id, which must be
-    /// the same on all nodes.
-    pub(crate) async fn bring_image_to_swarm(&self) -> Result<String> {
-        let bring = r#"export DOCKER_HOST="unix://$0"; cd "$1"
-            [ -e saved.tar ] || { docker import busybox.tar "$2" >/dev/null; docker save -o saved.tar "$2"; }
-            docker load -i saved.tar >/dev/null; docker images -q --no-trunc "$2""#;
-        let dir = &self.host("manager1")?.dir;
-        std::fs::write(dir.join("busybox.tar"), busybox_root())?;
-        let mut id = String::new();
-        for host in &self.cluster.state.hosts {
-            let socket = host.dir.join("docker.sock");
-            let [daemon, dir] = [&socket, dir].map(|path| path.display().to_string());
-            id = host.run(["sh", "-ec", bring, &daemon, &dir, IMAGE]).await?;
+    /// As [`Self::become_docker`], and joins the hosts into a Swarm in the roles that their names
+    /// say. The other methods then address that Swarm.
+    pub(crate) async fn become_swarm(&mut self, registry: &str) -> Result<()> {
+        self.become_docker(registry).await?;
+        let first = self.host("manager1")?.address.to_string();
+        self.client("manager1", &["swarm", "init", "--advertise-addr", &first]).await?;
+        for host in self.nodes().skip(1) {
+            let role = host.name.trim_end_matches(char::is_numeric);
+            let token = self.client("manager1", &["swarm", "join-token", "-q", role]).await?;
+            let own = host.address.to_string();
+            let join = ["swarm", "join", "--token", token.trim(), "--advertise-addr", &own, &first];
+            self.client(&host.name, &join).await?;
+        }
+        self.image = self.import_busybox(IMAGE).await?;
+        self.wait_whole().await
+    }
+
+    /// The managers and workers, without the hosts that were added for clients and the like.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Host> {
+        let is_node =
+            |host: &&Host| host.name.starts_with("manager") || host.name.starts_with("worker");
+        self.cluster.state.hosts.iter().filter(is_node)
+    }
+
+    /// Runs the client that belongs to a host's daemon, and returns its output.
+    pub(crate) async fn client(&self, name: &str, args: &[&str]) -> Result<String> {
+        let host = self.host(name)?;
+        if !docker::runs_on(host) {
+            return Ok(host.shoal(args).await?);
+        }
+        let client = docker::client(host);
+        let mut command = tokio::process::Command::new(&client[0]);
+        let output = command.args(&client[1..]).args(args).output().await?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "docker {args:?} on `{name}`: {stderr}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Runs a `stack` command on the first manager, without waiting for the tasks.
+    pub(crate) async fn stack(&self, args: &[&str]) -> Result<()> {
+        // That is Docker's default, and its older clients lack the flag.
+        let detach = if docker::runs_on(self.host("manager1")?) { &[][..] } else { &["-d"] };
+        self.client("manager1", &[&["stack"], args, detach].concat()).await.map(drop)
+    }
+
+    /// Deploys a Compose file as the stack `name`, without waiting for the tasks.
+    pub(crate) async fn deploy(&self, name: &str, compose_file: &Value) -> Result<()> {
+        let path = self.host("manager1")?.dir.join("stack.yml").display().to_string();
+        std::fs::write(&path, compose_file.to_string())?;
+        self.stack(&["deploy", "--resolve-image", "never", "-c", &path, name]).await
+    }
+
+    /// The reference to [`IMAGE`] that services should use.
+    pub(crate) fn image(&self) -> &str {
+        &self.image
+    }
+
+    /// Imports a root file system on every node as the image `name`, with further `flags` of
+    /// `import`. Returns the reference that services should use.
+    ///
+    /// For Swarm that is the image's id, because Swarm queries a registry for every task whose
+    /// image has a name. The other nodes load the first one's image, so that the id is the same.
+    pub(crate) async fn import(
+        &self,
+        archive: &Path,
+        flags: &[&str],
+        name: &str,
+    ) -> Result<String> {
+        let archive = archive.display().to_string();
+        let import = [&["import"], flags, &[&archive, name]].concat();
+        if !docker::runs_on(self.host("manager1")?) {
+            for host in self.nodes() {
+                self.client(&host.name, &import).await?;
+            }
+            return Ok(name.to_owned());
+        }
+        let id = self.client("manager1", &import).await?;
+        let saved = self.dir.path().join("saved.tar").display().to_string();
+        self.client("manager1", &["save", "-o", &saved, name]).await?;
+        for host in self.nodes().skip(1) {
+            self.client(&host.name, &["load", "-i", &saved]).await?;
         }
         Ok(id.trim().to_owned())
     }
 
-    /// Imports an image on every node. The image contains only this program, and runs the web
-    /// server that the update benchmarks use.
-    pub(crate) async fn import_self(&self, image: &str) -> Result<()> {
+    /// As [`Self::import`], with the files of [`IMAGE`].
+    pub(crate) async fn import_busybox(&self, name: &str) -> Result<String> {
+        self.import(&self.dir.path().join("busybox.tar"), &[], name).await
+    }
+
+    /// As [`Self::import`], with an image that contains only this program, and runs the web server
+    /// that the update benchmarks use.
+    pub(crate) async fn import_self(&self, name: &str) -> Result<String> {
         let archive = self.dir.path().join("self.tar");
         let mut tar = tar::Builder::new(std::fs::File::create(&archive)?);
         let program = std::fs::read(std::env::current_exe()?)?;
@@ -146,23 +201,12 @@ impl Hosts {
         tar.append_data(&mut header, "measure", program.as_slice())?;
         tar.finish()?;
         let entrypoint = r#"ENTRYPOINT ["/measure", "serve-polite"]"#;
-        let archive = archive.display().to_string();
-        for host in &self.cluster.state.hosts {
-            let import = ["import", "--change", entrypoint, &archive, image];
-            let docker = host.dir.join("docker.sock");
-            if docker.exists() {
-                let socket = format!("unix://{}", docker.display());
-                host.run(["docker", "-H", &socket].into_iter().chain(import)).await?;
-            } else if host.daemon_pid.is_some() {
-                host.shoal(import).await?;
-            }
-        }
-        Ok(())
+        self.import(&archive, &["--change", entrypoint], name).await
     }
 
     /// Waits until all nodes are ready and all managers reachable.
     pub(crate) async fn wait_whole(&self) -> Result<()> {
-        let count = self.cluster.state.hosts.len();
+        let count = self.nodes().count();
         let api = self.api("manager1")?;
         until("all nodes are ready", async || {
             let nodes = api.nodes().await?;
@@ -176,8 +220,15 @@ impl Hosts {
         Ok(self.cluster.host(name)?)
     }
 
+    /// The API of the daemon that runs on a host.
     pub(crate) fn api(&self, name: &str) -> Result<Api> {
-        Ok(Api::new(self.host(name)?.socket()))
+        let host = self.host(name)?;
+        Ok(Api::new(if docker::runs_on(host) { docker::socket(host) } else { host.socket() }))
+    }
+
+    /// The APIs of all nodes, starting with the first manager's.
+    pub(crate) fn apis(&self) -> Result<Vec<Api>> {
+        self.nodes().map(|host| self.api(&host.name)).collect()
     }
 
     /// The manager that leads.

@@ -2,9 +2,11 @@
 //! the cluster grows.
 
 use crate::api::{Api, until};
+use crate::docker;
 use crate::figures::record;
 use crate::hosts::{Hosts, IMAGE};
-use crate::memory::{cpu_time, in_namespace_of};
+use crate::memory::{Memory, cpu_time, in_namespace_of};
+use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -22,9 +24,10 @@ const WINDOW: Duration = Duration::from_secs(30);
 pub(crate) async fn measure(part: Option<&str>) -> Result<()> {
     println!("percent of one core, for all processes of the hosts; {MANAGERS} nodes are managers");
     if part != Some("growing") {
-        let mut hosts = Hosts::start(MANAGERS, SIZES[0] - MANAGERS).await?;
-        let outcome = five(&mut hosts).await;
-        hosts.finish(outcome).await?;
+        for who in Orchestrator::chosen(None)? {
+            let work = async |hosts: &Hosts| five(hosts, who).await;
+            who.with_cluster(MANAGERS, SIZES[0] - MANAGERS, work).await?;
+        }
     }
     for nodes in SIZES.into_iter().filter(|_| part != Some("five")) {
         let hosts = Hosts::start(MANAGERS, nodes - MANAGERS).await?;
@@ -40,24 +43,27 @@ pub(crate) async fn measure(part: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-async fn five(hosts: &mut Hosts) -> Result<()> {
-    let tell = |who: &str, shares: Vec<f64>| {
-        let sum = shares.iter().sum();
-        println!("five nodes, {who}: {sum:.2}, the sum of {shares:.2?}");
-        record("five idle nodes", who, sum)
-    };
-    hosts.join().await?;
-    tell("shoal", shares(hosts).await?)?;
-    if std::path::Path::new("/usr/sbin/dockerd").exists() {
-        for host in &hosts.cluster.state.hosts {
-            host.shoal(["leave", "--force"]).await?;
-        }
-        let swarm = hosts.become_swarm(SIZES[0], "127.0.0.0/8").await?;
-        let promote = format!("docker -H unix://{} node promote", swarm.socket().display());
-        hosts.host("manager1")?.run(promote.split(' ').chain(["manager2", "manager3"])).await?;
-        tell("swarm", shares(hosts).await?)?;
+async fn five(hosts: &Hosts, who: Orchestrator) -> Result<()> {
+    let shares = shares(hosts).await?;
+    let sum = shares.iter().sum();
+    let mib = memory_mib(hosts)?;
+    println!("five nodes, {who}: {sum:.2}, the sum of {shares:.2?}; PSS {mib:.1} MiB");
+    record("five idle nodes", who.name(), sum)?;
+    record("memory of five idle nodes", who.name(), mib)
+}
+
+/// Returns the proportional set size of all processes of the hosts. A host's init is the program
+/// `shoal` and shares pages with the daemon, so it counts for Shoal, but not for a rival.
+pub(crate) fn memory_mib(hosts: &Hosts) -> Result<f64> {
+    let mut kib = 0;
+    for host in hosts.nodes() {
+        let init = host.init_pid.context("a host is off")?;
+        let mut processes = in_namespace_of(init)?;
+        processes.retain(|pid| *pid != init || !docker::runs_on(host));
+        let memory = processes.into_iter().filter_map(|pid| Memory::of(pid).ok());
+        kib += memory.map(|memory| memory.pss_kib).sum::<u64>();
     }
-    Ok(())
+    Ok(kib as f64 / 1024.0)
 }
 
 async fn with_service(hosts: &Hosts) -> Result<Vec<f64>> {

@@ -2,7 +2,7 @@
 //! with plain copies.
 
 use crate::figures::record_time;
-use crate::hosts::{Hosts, IMAGE};
+use crate::hosts::{DOCKER_HOST, Hosts, IMAGE};
 use crate::memory::{cpu_time_with_children, peak_kib};
 use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
@@ -24,7 +24,8 @@ const PUSH_AGAIN: &str = "push of a pulled image";
 struct Tool {
     name: &'static str,
     argv: Vec<String>,
-    /// The PID of the daemon that does the work, if the program is only a client.
+    /// The PID of the daemon that does the work, if the program is only a client. Docker's
+    /// CPU time and memory are those of dockerd, without its containerd.
     daemon: Option<i32>,
 }
 
@@ -65,13 +66,15 @@ impl Tool {
 
 /// Runs the benchmark. If `part` is `small`, the image is a tenth of the usual size.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
-    let hosts = Hosts::start(1, 0).await?;
+    let mut hosts = Hosts::start(1, 0).await?;
     let bytes = if part == Some("small") { BYTES / 10 } else { BYTES };
-    let outcome = series(&hosts, bytes, times.unwrap_or(TIMES)).await;
+    let outcome = series(&mut hosts, bytes, times.unwrap_or(TIMES)).await;
     hosts.finish(outcome).await
 }
 
-async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
+async fn series(hosts: &mut Hosts, bytes: u64, times: usize) -> Result<()> {
+    hosts.add_docker().await?;
+    crate::programs::report_version("skopeo")?;
     let scratch = tempfile::Builder::new().prefix("shoal-bench-").tempdir()?;
     let dir = scratch.path();
     let (engines, skopeo) = tools(hosts).await?;
@@ -190,7 +193,7 @@ async fn tools(hosts: &Hosts) -> Result<(Vec<Tool>, Tool)> {
             "shoal" => Tool { name, argv, daemon: Some(own) },
             "docker" => {
                 let socket =
-                    tokio::net::UnixStream::connect(std::env::var("SHOAL_BENCH_DOCKER")?).await?;
+                    tokio::net::UnixStream::connect(hosts.api(DOCKER_HOST)?.socket()).await?;
                 Tool { name, argv, daemon: socket.peer_cred()?.pid() }
             }
             _ => Tool { name, argv: in_network(argv), daemon: None },

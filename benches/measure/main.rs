@@ -14,24 +14,22 @@
 //! cargo xtask bench overlay [PART] [TIMES]  networks across hosts: traffic, rolling, requests, routes, tables, or all;
 //!                                       needs iperf3, ethtool, wireguard-go, wireguard-tools, conntrack, nginx, wrk and curl
 //! cargo xtask bench spread [shoal|swarm] [MB]  an image from a registry to eight hosts, behind links of 100 Mbit/s
-//! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed
+//! cargo xtask bench stack [shoal|swarm] [TIMES]  10 services with 30 replicas from a Compose file
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
 //! cargo xtask bench release [shoal|swarm] [TIMES]  from a changed line of a small site to its new answer
-//! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
+//! cargo xtask bench lookups [shoal|swarm] [SERVICES]  one of 3,000 services by its name, and the list of all
 //! cargo xtask bench creates [shoal|swarm] [SERVICES]  one create after another among 10 and 3,000 services, then their list
 //! cargo xtask bench access [ROUNDS]     a deployer's requests beside an admin's, with 1,000 grants; needs curl
 //! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
-//! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
+//! cargo xtask bench idle [five|growing] CPU time and memory of five idle nodes beside Swarm's, and CPU time of each of 5, 15 and 30
 //! cargo xtask bench nomad [TIMES]       one node beside Nomad with dockerd: at rest, and starting 1, 10 and 50 tasks
 //! cargo xtask bench growth [TIMES]      a new service and a new task, beside 10, 1,000 and 3,000 services
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
-//! Rivals are started by the person measuring, and named by the environment:
+//! If `dockerd` is on the `PATH`, the benchmarks start Docker and Swarm on hosts of their own, and
+//! print the versions that the daemon states. These variables name the other programs:
 //!
-//! * `SHOAL_BENCH_SWARM`: sockets of the nodes of a Docker Swarm, with commas between; the first
-//!   one is a manager's. `SHOAL_BENCH_SWARM_IMAGE`: id of an image with `sleep` that all of them
-//!   have.
-//! * `SHOAL_BENCH_DOCKER`: socket of a dockerd that has the image `busybox`.
+//! * `SHOAL_BIN`: the `shoal` to measure, instead of the one that is built with this program.
 //! * `SHOAL_BENCH_NOMAD`: the program `nomad`, which the measurement starts itself. xtask takes it
 //!   from conda-forge.
 //! * `SHOAL_BENCH_BUILDAH`: command line up to and with `build`; it has the image `busybox`.
@@ -49,6 +47,7 @@ mod busy;
 mod busybox;
 mod cluster;
 mod creates;
+mod docker;
 mod dockerfile;
 mod failover;
 mod figures;
@@ -62,8 +61,10 @@ mod lookups;
 mod memory;
 mod netstate;
 mod nomad;
+mod orchestrator;
 mod overlay;
 mod pairs;
+mod programs;
 mod run;
 mod series;
 mod spread;
@@ -104,11 +105,11 @@ async fn main() -> Result<()> {
         "run" => run::measure(times).await?,
         "dockerfile" => dockerfile::measure(times).await?,
         "spread" => spread::measure(part, times).await?,
-        "stack" => stack::measure(times).await?,
+        "stack" => stack::measure(part, times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
         "release" => overlay::release::measure(part, times).await?,
         "creates" => creates::measure(part, times).await?,
-        "lookups" => lookups::measure(times).await?,
+        "lookups" => lookups::measure(part, times).await?,
         "agents" => agents::measure(times).await?,
         "idle" => idle::measure(part).await?,
         "nomad" => nomad::measure(times).await?,

@@ -9,11 +9,10 @@ use crate::api::{Api, exchange, list, until};
 use crate::cluster::Subject;
 use crate::figures::{record, record_time};
 use crate::hosts::Hosts;
-use crate::idle;
-use crate::memory::{Memory, in_namespace_of};
 use crate::overlay::place::Netns;
 use crate::series::Series;
-use anyhow::{Context as _, Result, anyhow};
+use crate::{docker, idle, programs};
+use anyhow::{Context as _, Result};
 use hyper::Method;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -40,19 +39,20 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
 }
 
 async fn compare(hosts: &mut Hosts, program: &str, times: usize) -> Result<()> {
-    hosts.host(HOST)?.run([program, "version"]).await.context("set SHOAL_BENCH_NOMAD")?;
+    programs::report_version(program).context("put `nomad` on the PATH")?;
     hosts.join().await?;
     at_rest(hosts, "shoal").await?;
-    let shoal = Subject::on(hosts, false).await?;
+    let shoal = Subject::on(hosts, None).await?;
     let ours = starts(times, async |name, tasks| Ok(shoal.once(name, tasks).await?[0])).await?;
 
     let docker = become_nomad(hosts, program).await?;
+    // Only the host's network reaches Nomad's API.
     let place = Netns::of_engine(&docker)?;
-    inside(&place, async || until("Nomad's node can run containers", is_ready).await).await?;
+    place.run_async(async || until("Nomad's node can run containers", is_ready).await).await?;
     at_rest(hosts, "nomad").await?;
     let theirs = starts(times, async |name, tasks| {
         let (name, docker) = (name.to_owned(), docker.clone());
-        inside(&place, async move || run_job(&docker, &name, tasks).await).await
+        place.run_async(async move || run_job(&docker, &name, tasks).await).await
     });
     let theirs = theirs.await?;
 
@@ -71,9 +71,7 @@ async fn compare(hosts: &mut Hosts, program: &str, times: usize) -> Result<()> {
 /// dockerd and containerd.
 async fn at_rest(hosts: &Hosts, who: &str) -> Result<()> {
     let share: f64 = idle::shares(hosts).await?.iter().sum();
-    let processes = in_namespace_of(hosts.host(HOST)?.init_pid.context("the host is off")?)?;
-    let memory = processes.into_iter().filter_map(|pid| Memory::of(pid).ok());
-    let mib = memory.map(|memory| memory.pss_kib).sum::<u64>() as f64 / 1024.0;
+    let mib = idle::memory_mib(hosts)?;
     println!("one idle node, {who}: {share:.2} % of a core, PSS {mib:.1} MiB");
     record("CPU of one idle node", who, share)?;
     record("memory of one idle node", who, mib)
@@ -100,8 +98,9 @@ async fn starts(
 /// Replaces the host's daemon by dockerd and Nomad. Returns the API of dockerd.
 async fn become_nomad(hosts: &mut Hosts, program: &str) -> Result<Api> {
     hosts.host(HOST)?.shoal(["leave", "--force"]).await?;
-    let docker = hosts.become_docker(HOST, "127.0.0.0/8").await?;
-    hosts.import_into_docker(HOST, NOMAD_IMAGE).await?;
+    hosts.become_docker(docker::LOOPBACK).await?;
+    hosts.import_busybox(NOMAD_IMAGE).await?;
+    let docker = hosts.api(HOST)?;
     let host = hosts.host(HOST)?;
     let file = host.dir.join("nomad.json");
     std::fs::write(&file, settings(&host.dir, &docker).to_string())?;
@@ -137,18 +136,6 @@ fn settings(dir: &Path, docker: &Api) -> Value {
             "gc": [{ "image": false }],
         }] }] }],
     })
-}
-
-/// Runs `work` in the host's network, which is the only one that reaches Nomad's API.
-async fn inside<T: Send + 'static>(
-    place: &Netns,
-    work: impl AsyncFnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let thread = place.thread(work);
-    shoal_spawn::blocking(move || {
-        thread.join().map_err(|_| anyhow!("a client of Nomad panicked"))?
-    })
-    .await
 }
 
 async fn call(method: Method, path: &str, body: &Value) -> Result<Value> {

@@ -1,8 +1,9 @@
 //! Times commands on standalone containers, compared with other engines, and measures idle memory
 //! use.
 
+use crate::docker;
 use crate::figures::{record, record_time};
-use crate::hosts::{Hosts, IMAGE};
+use crate::hosts::{DOCKER_HOST, Hosts, IMAGE};
 use crate::memory::{Memory, with_arguments};
 use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
@@ -55,11 +56,12 @@ impl Engine {
 }
 
 pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
-    let hosts = Hosts::start(1, 1).await?;
-    let outcome = series(&hosts, times.unwrap_or(TIMES)).await;
+    let mut hosts = Hosts::start(1, 1).await?;
+    let outcome = series(&mut hosts, times.unwrap_or(TIMES)).await;
     hosts.finish(outcome).await
 }
 
+/// Returns Shoal on `host`, and its rivals. Docker is one of them after [`Hosts::add_docker`].
 pub(crate) fn engines(hosts: &Hosts, host: &str) -> Result<Vec<Engine>> {
     let shoal = hosts.host(host)?.client(["version"]);
     let shoal = shoal.as_std();
@@ -67,9 +69,8 @@ pub(crate) fn engines(hosts: &Hosts, host: &str) -> Result<Vec<Engine>> {
     argv.extend(shoal.get_args().map(|word| word.to_string_lossy().into_owned()));
     argv.pop();
     let mut engines = vec![Engine { name: "shoal", argv }];
-    if let Ok(socket) = std::env::var("SHOAL_BENCH_DOCKER") {
-        let argv = ["docker", "--host", &format!("unix://{socket}")].map(str::to_owned);
-        engines.push(Engine { name: "docker", argv: argv.to_vec() });
+    if let Ok(host) = hosts.host(DOCKER_HOST) {
+        engines.push(Engine { name: "docker", argv: docker::client(host) });
     }
     if let Ok(line) = std::env::var("SHOAL_BENCH_PODMAN") {
         let argv = line.split_whitespace().map(str::to_owned).collect();
@@ -78,9 +79,10 @@ pub(crate) fn engines(hosts: &Hosts, host: &str) -> Result<Vec<Engine>> {
     Ok(engines)
 }
 
-async fn series(hosts: &Hosts, times: usize) -> Result<()> {
+async fn series(hosts: &mut Hosts, times: usize) -> Result<()> {
     hosts.join().await?;
     memory(hosts, 0).await?;
+    hosts.add_docker().await?;
     let engines = engines(hosts, "worker1")?;
     println!("min / median / max");
     for engine in &engines {
@@ -176,8 +178,7 @@ async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
     let alone = std::slice::from_ref(engine);
     in_turn(alone, &["ps"], times).await?;
     in_turn(alone, &["container", "inspect", &ids[0][..12]], times).await?;
-    // The label filter keeps `prune` from deleting the user's own stopped containers in the other
-    // engines.
+    // The label filter keeps `prune` from deleting the user's own stopped containers in Podman.
     in_turn(alone, &["container", "prune", "-f", "--filter", "label=shoal-bench"], times).await?;
     let (_, took) = engine.run(&["stats", "--no-stream"]).await?;
     println!("stats --no-stream, {name}: {took:.2?}");

@@ -4,6 +4,7 @@
 use crate::api::{Api, list};
 use crate::busybox::busybox_root;
 use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use shoal_playground::Host;
@@ -18,17 +19,15 @@ const SWARM_SHARE: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
-/// if `dockerd` is installed.
+/// if `dockerd` is on the `PATH`.
 pub(crate) async fn measure(part: Option<&str>, megabytes: Option<usize>) -> Result<()> {
     let megabytes = megabytes.unwrap_or(200);
-    if part != Some("swarm") {
+    for who in Orchestrator::chosen(part)? {
         let mut hosts = Hosts::start_with(1, NODES - 1, &["--insecure-registry", REGISTRY]).await?;
-        let outcome = shoal(&mut hosts, megabytes).await;
-        hosts.finish(outcome).await?;
-    }
-    if part != Some("shoal") && std::path::Path::new("/usr/sbin/dockerd").exists() {
-        let mut hosts = Hosts::start(1, NODES - 1).await?;
-        let outcome = swarm(&mut hosts, megabytes.div_ceil(SWARM_SHARE)).await;
+        let outcome = match who {
+            Orchestrator::Shoal => shoal(&mut hosts, megabytes).await,
+            Orchestrator::Swarm => swarm(&mut hosts, megabytes.div_ceil(SWARM_SHARE)).await,
+        };
         hosts.finish(outcome).await?;
     }
     Ok(())
@@ -42,8 +41,8 @@ async fn shoal(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
 
 async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
     let image = publish(hosts, megabytes).await?;
-    let api = hosts.become_swarm(NODES, REGISTRY).await?;
-    time("swarm", hosts, &api, &image).await
+    hosts.become_swarm(REGISTRY).await?;
+    time("swarm", hosts, &hosts.api("manager1")?, &image).await
 }
 
 /// Starts the registry, pushes an incompressible image to it, and limits the bandwidth of all

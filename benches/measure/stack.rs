@@ -4,12 +4,13 @@
 //! Both get the same file, each from its own client. The image is on every node. Services are
 //! reached by the addresses of their tasks, since Swarm's virtual ones need IPVS in the kernel.
 
-use crate::api::{Api, list, until};
+use crate::api::{list, until};
 use crate::figures::record_time;
-use crate::hosts::{Hosts, IMAGE};
+use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use crate::series::Series;
 use anyhow::Result;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Instant;
 
 const NODES: u8 = 5;
@@ -18,72 +19,28 @@ const REPLICAS_EACH: usize = 3;
 /// Medians are of this many runs after one that is not counted.
 const TIMES: usize = 3;
 
-pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
-    let times = times.unwrap_or(TIMES);
-    let hosts = Hosts::start(1, NODES - 1).await?;
-    let outcome = shoal(&hosts, times).await;
-    let ours = hosts.finish(outcome).await?;
-    let mut theirs = [Series::new(), Series::new()];
-    if std::path::Path::new("/usr/sbin/dockerd").exists() {
-        let mut hosts = Hosts::start(1, NODES - 1).await?;
-        let outcome = swarm(&mut hosts, times).await;
-        theirs = hosts.finish(outcome).await?;
-    }
+pub(crate) async fn measure(only: Option<&str>, times: Option<usize>) -> Result<()> {
     println!("min / median / max; {NODES} nodes; looked at every 20 ms");
-    for ((step, ours), theirs) in ["deploy", "remove"].iter().zip(ours).zip(theirs) {
-        println!("{step}  shoal {ours}{}\n{step}  swarm {theirs}", ours.ratio(&theirs));
-        record_time(&format!("stack {step}"), "shoal", ours.median())?;
-        record_time(&format!("stack {step}"), "swarm", theirs.median())?;
+    for who in Orchestrator::chosen(only)? {
+        let work = async |hosts: &Hosts| repeat(hosts, times.unwrap_or(TIMES)).await;
+        let series = who.with_cluster(1, NODES - 1, work).await?;
+        for (step, series) in ["deploy", "remove"].into_iter().zip(series) {
+            println!("{step}  {who} {series}");
+            record_time(&format!("stack {step}"), who.name(), series.median())?;
+        }
     }
     Ok(())
 }
 
-async fn shoal(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
-    hosts.join().await?;
-    let nodes: Vec<_> =
-        hosts.cluster.state.hosts.iter().map(|host| Api::new(host.socket())).collect();
-    repeat(hosts, &nodes, IMAGE, times, &["-d"], async |words| {
-        Ok(hosts.host("manager1")?.shoal(words).await.map(drop)?)
-    })
-    .await
-}
-
-async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
-    hosts.become_swarm(NODES, "127.0.0.0/8").await?;
-    let hosts = &*hosts;
-    let id = hosts.bring_image_to_swarm().await?;
-    let all = hosts.cluster.state.hosts.iter();
-    let nodes = Vec::from_iter(all.map(|host| Api::new(host.dir.join("docker.sock"))));
-    let daemon = format!("unix://{}", nodes[0].socket().display());
-    repeat(hosts, &nodes, &id, times, &[], async |words| {
-        let client = ["docker", "-H", &daemon];
-        Ok(hosts.host("manager1")?.run(client.iter().chain(words)).await.map(drop)?)
-    })
-    .await
-}
-
-/// Times repeated deployments and removals of the stack. `detach` contains the flags that make
-/// `client` return without waiting.
-async fn repeat(
-    hosts: &Hosts,
-    nodes: &[Api],
-    image: &str,
-    times: usize,
-    detach: &[&str],
-    client: impl AsyncFn(&[&str]) -> Result<()>,
-) -> Result<[Series; 2]> {
-    let file = hosts.host("manager1")?.dir.join("stack.yml");
-    std::fs::write(&file, compose_file(image))?;
-    let file = file.display().to_string();
+/// Times repeated deployments and removals of the stack.
+async fn repeat(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
+    let nodes = hosts.apis()?;
+    let file = compose_file(hosts.image());
     let [mut deployed, mut removed] = [Series::new(), Series::new()];
     for number in 0..=times {
         let name = format!("bench{number}");
         let start = Instant::now();
-        client(
-            &[&["stack", "deploy", "--resolve-image", "never", "-c", &file, &name], detach]
-                .concat(),
-        )
-        .await?;
+        hosts.deploy(&name, &file).await?;
         until("all tasks run", async || {
             let tasks = nodes[0].get("/tasks", &json!({ "desired-state": ["running"] })).await?;
             let running = list(&tasks).iter().filter(|task| task["Status"]["State"] == "running");
@@ -92,8 +49,8 @@ async fn repeat(
         .await?;
         let up = start.elapsed();
         let start = Instant::now();
-        client(&[&["stack", "rm", &name], detach].concat()).await?;
-        for node in nodes {
+        hosts.stack(&["rm", &name]).await?;
+        for node in &nodes {
             until("no container is left", async || {
                 Ok((node.containers().await? == 0).then_some(()))
             })
@@ -107,7 +64,7 @@ async fn repeat(
     Ok([deployed, removed])
 }
 
-fn compose_file(image: &str) -> String {
+fn compose_file(image: &str) -> Value {
     let service = json!({
         "image": image,
         "command": "sleep 100000",
@@ -116,5 +73,5 @@ fn compose_file(image: &str) -> String {
     });
     let mut file = json!({ "version": "3.8" });
     (0..SERVICES).for_each(|number| file["services"][format!("s{number}")] = service.clone());
-    file.to_string()
+    file
 }

@@ -17,7 +17,9 @@ mod wireguard_go;
 pub(crate) use polite::{check_health, serve};
 
 use crate::api::{Api, list, until};
+use crate::docker;
 use crate::hosts::{Hosts, IMAGE};
+use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result, bail};
 use place::Netns;
 use serde_json::{Value, json};
@@ -39,7 +41,25 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
     }
     let mut hosts = Hosts::start(3, 2).await?;
     let outcome = parts(&mut hosts, part, times).await;
-    hosts.finish(outcome).await
+    hosts.finish(outcome).await?;
+    let is_chosen = |name| part.is_none_or(|part| part == name);
+    if !(is_chosen("traffic") || is_chosen("requests")) || !docker::is_installed() {
+        return Ok(());
+    }
+    let on_swarm = async |hosts: &Hosts| {
+        let nodes = hosts.apis()?;
+        for _ in 0..times.unwrap_or(1) {
+            if is_chosen("traffic") {
+                traffic::swarm(&nodes, hosts.image(), false).await?;
+                traffic::swarm(&nodes, hosts.image(), true).await?;
+            }
+            if is_chosen("requests") {
+                requests::swarm(&nodes, hosts.image()).await?;
+            }
+        }
+        Ok(())
+    };
+    Orchestrator::Swarm.with_cluster(1, 2, on_swarm).await
 }
 
 async fn parts(hosts: &mut Hosts, part: Option<&str>, times: Option<usize>) -> Result<()> {
@@ -78,9 +98,7 @@ pub(crate) async fn in_turn(
 pub(crate) async fn prepare(hosts: &Hosts) -> Result<()> {
     let api = hosts.api("manager1")?;
     api.create_network(NETWORK).await?;
-    let names = hosts.cluster.state.hosts.iter();
-    let nodes: Result<Vec<_>> = names.map(|host| hosts.api(&host.name)).collect();
-    idle_everywhere(&nodes?, IDLE, IMAGE, NETWORK, "vip").await
+    idle_everywhere(&hosts.apis()?, IDLE, IMAGE, NETWORK, "vip").await
 }
 
 /// Creates a service with one idle task in `network` on every node. The request is sent to the
@@ -108,16 +126,6 @@ async fn idle_everywhere(
         Ok((on.len() == nodes.len()).then_some(()))
     })
     .await
-}
-
-/// Returns the nodes of the Swarm to compare with, if there is one, and the image that they have.
-fn rival() -> Result<Option<(Vec<Api>, String)>> {
-    let Ok(sockets) = std::env::var("SHOAL_BENCH_SWARM") else {
-        return Ok(None);
-    };
-    let image = std::env::var("SHOAL_BENCH_SWARM_IMAGE");
-    let image = image.context("SHOAL_BENCH_SWARM_IMAGE is missing")?;
-    Ok(Some((sockets.split(',').map(Api::new).collect(), image)))
 }
 
 /// Returns the network namespace of a client host outside the cluster.

@@ -2,7 +2,7 @@
 //! compared with.
 
 use crate::api::{Api, until};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{getsockopt, sockopt};
 use std::fs::File;
@@ -98,6 +98,16 @@ impl Netns {
             Ok((!shown.trim().is_empty()).then_some(()))
         })
         .await
+    }
+
+    /// Runs `work` in this namespace, and returns its result.
+    pub(crate) async fn run_async<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let thread = self.thread(work);
+        shoal_spawn::blocking(move || thread.join().map_err(|_| anyhow!("a client panicked"))?)
+            .await
     }
 
     /// Runs `work` on a new thread in this namespace, with a runtime of its own.

@@ -6,9 +6,10 @@
 
 use super::place::Netns;
 use crate::api::until;
-use crate::busybox::busybox_root;
+use crate::docker;
 use crate::figures::record_time;
-use crate::hosts::{Hosts, IMAGE};
+use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use crate::series::Series;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use shoal_playground::Host;
@@ -39,10 +40,9 @@ const COMPOSE_FILE: &str = r#"services:
     build: .
     x-routes: ["shop.localhost:80,tls=off"]
 "#;
-/// The script that releases a version on Swarm. Its arguments are the socket, the directory and the
-/// release number. It publishes the port in host mode, because Swarm's routing mesh needs IPVS in
-/// the kernel. It uses the client that comes with Debian's `dockerd`, because a newer client needs
-/// a plugin for BuildKit.
+/// The script that releases a version on Swarm. Its arguments are the directory, the release number
+/// and the client's command line. It publishes the port in host mode, because Swarm's routing mesh
+/// needs IPVS in the kernel.
 const SWARM_RELEASE: &str = include_str!("swarm_release.sh");
 
 /// The client's results during one release.
@@ -54,45 +54,32 @@ struct Visits {
 }
 
 /// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
-/// if `dockerd` is installed.
+/// if `dockerd` is on the `PATH`.
 pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<()> {
     println!("min / median / max; one node; a request every {PAUSE:?}");
-    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
-    {
-        if name == "shoal" || Path::new("/usr/sbin/dockerd").exists() {
-            let mut hosts = Hosts::start(1, 0).await?;
-            let outcome = on_server(&mut hosts, name, times.unwrap_or(TIMES)).await;
-            hosts.finish(outcome).await?;
-        }
+    for who in Orchestrator::chosen(part)? {
+        let work = async |hosts: &Hosts| on_server(hosts, who, times.unwrap_or(TIMES)).await;
+        who.with_cluster(1, 0, work).await?;
     }
     Ok(())
 }
 
-async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
-    let directory = hosts.host("manager1")?.dir.join("shop");
+async fn on_server(hosts: &Hosts, who: Orchestrator, times: usize) -> Result<()> {
+    let (host, name) = (hosts.host("manager1")?, who.name());
+    let directory = host.dir.join("shop");
     std::fs::create_dir(&directory)?;
     std::fs::write(directory.join("Dockerfile"), DOCKERFILE)?;
     std::fs::write(directory.join("compose.yaml"), COMPOSE_FILE)?;
-    if name == "shoal" {
-        hosts.join().await?;
-        let host = hosts.host("manager1")?;
+    if who == Orchestrator::Shoal {
         let file = directory.join("compose.yaml").display().to_string();
         let deploy =
             async |_: usize| anyhow::Ok(host.shoal(["deploy", "-c", &file]).await.map(drop)?);
         return repeat(host, &directory, name, times, deploy).await;
     }
-    let api = hosts.become_swarm(1, "127.0.0.0/8").await?;
-    let host = hosts.host("manager1")?;
-    let archive = host.dir.join("busybox.tar");
-    std::fs::write(&archive, busybox_root())?;
-    let [socket, archive, context] = [api.socket(), archive.as_path(), directory.as_path()]
-        .map(|path| path.display().to_string());
-    host.run(["docker", "-H", &format!("unix://{socket}"), "import", &archive, IMAGE]).await?;
+    let (context, client) = (directory.display().to_string(), docker::client(host));
     let update = async |number: usize| {
-        let number = number.to_string();
-        anyhow::Ok(
-            host.run(["sh", "-ec", SWARM_RELEASE, &socket, &context, &number]).await.map(drop)?,
-        )
+        let script = ["sh", "-ec", SWARM_RELEASE, &context, &number.to_string()].map(str::to_owned);
+        anyhow::Ok(host.run(script.iter().chain(&client)).await.map(drop)?)
     };
     repeat(host, &directory, name, times, update).await
 }

@@ -1,7 +1,7 @@
 //! Measures the requests per second of a web server in a container, over each network path to it.
 
 use super::place::{Netns, Spot};
-use super::{IDLE, NETWORK, client_place, rival, virtual_address};
+use super::{IDLE, NETWORK, client_place, virtual_address};
 use crate::api::{Api, until};
 use crate::hosts::{Hosts, IMAGE};
 use crate::pairs::compare;
@@ -82,9 +82,6 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
         trackers.wrk("shoal, published, other node", &outside, far.address, MESH_PORT).await?;
         trackers.wrk("shoal, container to container", &inside.place, site.address, PORT).await?;
         trackers.wrk("shoal, virtual IP", &inside.place, virtual_address(&shown)?, PORT).await?;
-        if let Some((nodes, image)) = rival()? {
-            swarm(&nodes, &image).await?;
-        }
     }
     api.remove_service(SERVICE).await
 }
@@ -159,7 +156,7 @@ async fn declare(
 
 /// Measures Swarm through a host-mode port, and from container to container. Its routing mesh is
 /// skipped, because it needs IPVS in the kernel.
-async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
+pub(super) async fn swarm(nodes: &[Api], image: &str) -> Result<()> {
     const NETWORK: &str = "bench-site";
     let [first, .., client, server] = nodes else {
         anyhow::bail!("the rival needs three nodes");

@@ -3,7 +3,7 @@
 use super::place::Netns;
 use super::streams::Way;
 use super::wireguard_go::WireguardGo;
-use super::{IDLE, NETWORK, idle_everywhere, rival};
+use super::{IDLE, NETWORK, idle_everywhere};
 use crate::api::Api;
 use crate::hosts::Hosts;
 use anyhow::{Context as _, Result};
@@ -30,10 +30,6 @@ pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
         let without = ours(hosts, "shoal, no offloads").await?.measure().await;
         set_offloads(hosts, "on").await?;
         without?;
-        if let Some((nodes, image)) = rival()? {
-            swarm(&nodes, &image, false).await?;
-            swarm(&nodes, &image, true).await?;
-        }
     }
     Ok(())
 }
@@ -119,7 +115,7 @@ async fn set_offloads(hosts: &Hosts, to: &str) -> Result<()> {
 
 /// Measures Swarm's overlay. With encryption, whether any traffic gets through depends on the
 /// kernel.
-async fn swarm(nodes: &[Api], image: &str, encrypted: bool) -> Result<()> {
+pub(super) async fn swarm(nodes: &[Api], image: &str, encrypted: bool) -> Result<()> {
     let name = if encrypted { "bench-encrypted" } else { "bench-plain" };
     let [first, .., client, server] = nodes else {
         anyhow::bail!("the rival needs three nodes");

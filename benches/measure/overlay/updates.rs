@@ -9,6 +9,7 @@ use super::{IDLE, NETWORK, polite};
 use crate::api::{Api, list, until};
 use crate::figures::record_time;
 use crate::hosts::Hosts;
+use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
@@ -20,9 +21,6 @@ use tokio::net::{TcpStream, UdpSocket};
 
 const SERVICE: &str = "polite";
 const IMAGE: &str = "polite:latest";
-/// The image name for Swarm, which queries the registry before every task. This registry address
-/// refuses connections immediately, so Swarm's times include no timeout.
-const SWARM_IMAGE: &str = "127.0.0.1:5000/polite:latest";
 const HOSTS: u8 = 3;
 const BATCHES: usize = 5;
 const CLIENTS: usize = 4;
@@ -34,28 +32,18 @@ const REQUEST_MAX: Duration = Duration::from_secs(3);
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// Runs the benchmark. `part` is `shoal` or `swarm`, and defaults to both. Swarm is measured only
-/// if `dockerd` is installed.
+/// if `dockerd` is on the `PATH`.
 pub(crate) async fn measure(part: Option<&str>, replicas: Option<usize>) -> Result<()> {
-    for name in ["shoal", "swarm"].into_iter().filter(|name| part.is_none_or(|part| part == *name))
-    {
-        if name == "shoal" || Path::new("/usr/sbin/dockerd").exists() {
-            let mut hosts = Hosts::start(1, HOSTS - 1).await?;
-            let outcome = in_cluster(&mut hosts, name, replicas.unwrap_or(10)).await;
-            hosts.finish(outcome).await?;
-        }
+    for who in Orchestrator::chosen(part)? {
+        let work = async |hosts: &Hosts| in_cluster(hosts, who, replicas.unwrap_or(10)).await;
+        who.with_cluster(1, HOSTS - 1, work).await?;
     }
     Ok(())
 }
 
-async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()> {
-    let api = if name == "shoal" {
-        hosts.join().await?;
-        hosts.api("manager1")?
-    } else {
-        hosts.become_swarm(HOSTS, "127.0.0.1:5000").await?
-    };
-    let image = if name == "shoal" { IMAGE } else { SWARM_IMAGE };
-    hosts.import_self(image).await?;
+async fn in_cluster(hosts: &Hosts, who: Orchestrator, replicas: usize) -> Result<()> {
+    let (api, name) = (hosts.api("manager1")?, who.name());
+    let image = &hosts.import_self(IMAGE).await?;
     api.create_network(NETWORK).await?;
     let mut idle = spec(IDLE, image, 1, "dnsrr");
     idle["TaskTemplate"]["Placement"] = json!({ "Constraints": ["node.role==manager"] });
@@ -64,7 +52,7 @@ async fn in_cluster(hosts: &mut Hosts, name: &str, replicas: usize) -> Result<()
         Ok(Some(Netns::of_service(&api, IDLE, NETWORK).await?.place))
     })
     .await?;
-    let has_vips = name == "shoal" || Path::new("/proc/net/ip_vs").exists();
+    let has_vips = who == Orchestrator::Shoal || Path::new("/proc/net/ip_vs").exists();
     for mode in ["dnsrr", "vip"].into_iter().filter(|mode| has_vips || *mode != "vip") {
         api.declare(&spec(SERVICE, image, replicas, mode)).await?;
         wait_for_round(&api, replicas, "ROUND=0").await?;

@@ -31,6 +31,7 @@ struct End {
 
 impl WireguardGo {
     pub(super) async fn start(hosts: &Hosts) -> Result<Self> {
+        crate::programs::report_version("wireguard-go")?;
         let mut ends = Vec::new();
         for (at, host) in HOSTS.into_iter().enumerate() {
             let pid = hosts.host(host)?.init_pid.context("a host without init")?;
