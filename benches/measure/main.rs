@@ -17,6 +17,8 @@
 //! cargo xtask bench stack [shoal|swarm] [TIMES]  10 services with 30 replicas from a Compose file
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
 //! cargo xtask bench release [shoal|swarm] [TIMES]  from a changed line of a small site to its new answer
+//! cargo xtask bench drain [shoal|swarm] [TIMES]  the requests that fail while a site's node is drained
+//! cargo xtask bench quorum [shoal|swarm] [TIMES]  the time without a quorum during a release of three etcd services; needs etcd
 //! cargo xtask bench lookups [shoal|swarm] [SERVICES]  one of 3,000 services by its name, and the list of all
 //! cargo xtask bench creates [shoal|swarm] [SERVICES]  one create after another among 10 and 3,000 services, then their list
 //! cargo xtask bench access [ROUNDS]     a deployer's requests beside an admin's, with 1,000 grants; needs curl
@@ -108,6 +110,8 @@ async fn main() -> Result<()> {
         "stack" => stack::measure(part, times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
         "release" => overlay::release::measure(part, times).await?,
+        "drain" => overlay::drain::measure(part, times).await?,
+        "quorum" => overlay::quorum::measure(part, times).await?,
         "creates" => creates::measure(part, times).await?,
         "lookups" => lookups::measure(part, times).await?,
         "agents" => agents::measure(times).await?,

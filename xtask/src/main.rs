@@ -98,8 +98,9 @@ usage: cargo xtask COMMAND
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
-                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
-                   creates [shoal|swarm] [SERVICES],
+                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack [shoal|swarm] [TIMES],
+                   lookups [shoal|swarm] [SERVICES], creates [shoal|swarm] [SERVICES],
+                   drain [shoal|swarm] [TIMES], quorum [shoal|swarm] [TIMES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (alternating with another build of shoal)
   bench nomad [TIMES]
                    one node compared with Nomad, idle and starting tasks (installs it; needs dockerd)
@@ -605,7 +606,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
         | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle"
-        | "access" | "creates" | "growth" | "floating" | "release" => {
+        | "access" | "creates" | "growth" | "floating" | "release" | "drain" | "quorum" => {
             return run(report::measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),

@@ -2,12 +2,15 @@
 //! node.
 
 mod clients;
+pub(crate) mod drain;
 pub(crate) mod place;
 mod polite;
+pub(crate) mod quorum;
 pub(crate) mod release;
 mod requests;
 mod rolling;
 mod routes;
+mod steady;
 mod streams;
 mod tables;
 mod traffic;

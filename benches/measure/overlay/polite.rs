@@ -12,6 +12,8 @@ use tokio::task::JoinSet;
 
 /// The port of the server.
 pub(crate) const PORT: u16 = 8080;
+/// The variable that says how many seconds the server waits before it listens. The default is 0.
+pub(crate) const START_SECONDS_VARIABLE: &str = "START_SECONDS";
 /// Longest request or answer.
 const MESSAGE_BYTES_MAX: usize = 4_096;
 /// The last bytes of a request. Requests have no body.
@@ -26,6 +28,9 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Serves until signalled to stop, then shuts down gracefully.
 pub(crate) async fn serve() -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
+    if let Ok(seconds) = std::env::var(START_SECONDS_VARIABLE) {
+        tokio::time::sleep(Duration::from_secs(seconds.parse()?)).await;
+    }
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     let (stop, stopping) = watch::channel(false);
     let mut visits = JoinSet::new();

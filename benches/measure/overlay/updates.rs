@@ -5,19 +5,17 @@
 //! IPVS, so both are also measured with `dnsrr`.
 
 use super::place::Netns;
-use super::{IDLE, NETWORK, polite};
+use super::{IDLE, NETWORK, polite, steady};
 use crate::api::{Api, list, until};
 use crate::figures::record_time;
 use crate::hosts::Hosts;
 use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::{Value, json};
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::net::{TcpStream, UdpSocket};
 
 const SERVICE: &str = "polite";
 const IMAGE: &str = "polite:latest";
@@ -80,9 +78,7 @@ fn spec(name: &str, image: &str, replicas: usize, mode: &str) -> Value {
 }
 
 async fn update(api: &Api, place: &Netns, replicas: usize) -> Result<(Duration, String)> {
-    let warm = place
-        .thread(async || until("the service answers", async || request().await.map(Some)).await);
-    shoal_spawn::spawn_blocking(|| warm.join()).await?.map_err(|_| anyhow!("a client died"))??;
+    steady::wait_for_answers(place, |_| request(), 1).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let client = |_| {
         let stop = Arc::clone(&stop);
@@ -117,18 +113,8 @@ async fn update(api: &Api, place: &Netns, replicas: usize) -> Result<(Duration, 
     Ok((took, format!("{took:.1?}, {} of {} requests failed{first}", failed.len(), outcomes.len())))
 }
 
-/// Resolves the service with the container's DNS server, and sends a request to the last address
-/// returned.
 async fn request() -> Result<()> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await?;
-    let header = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, SERVICE.len() as u8];
-    let query = [&header, SERVICE.as_bytes(), &[0, 0, 1, 0, 1]].concat();
-    socket.send_to(&query, "127.0.0.11:53").await?;
-    let mut answer = [0; 4_096];
-    let length = socket.recv(&mut answer).await?;
-    let records = answer.get(query.len()..length).unwrap_or_default();
-    let address = Ipv4Addr::from(*records.last_chunk().context("the name has no address")?);
-    polite::ask(&mut TcpStream::connect((address, polite::PORT)).await?, true).await.map(drop)
+    polite::ask(&mut steady::connect(SERVICE, polite::PORT).await?, true).await.map(drop)
 }
 
 async fn wait_for_round(api: &Api, replicas: usize, variable: &str) -> Result<()> {
