@@ -2,7 +2,7 @@
 //! container is left.
 
 use crate::api::{Api, Sleepers, until};
-use crate::figures::record_time;
+use crate::figures::{first_if_brief, record_time};
 use crate::hosts::Hosts;
 use crate::orchestrator::Orchestrator;
 use crate::series::Series;
@@ -50,7 +50,7 @@ async fn series(
 ) -> Result<()> {
     let subject = Subject::on(hosts, endpoint).await?;
     let place = if endpoint.is_some() { "on an overlay" } else { "without a network" };
-    for replicas in REPLICAS {
+    for &replicas in first_if_brief(&REPLICAS, 3) {
         let times = if replicas <= 10 { times * 2 } else { times };
         let times = if who == Orchestrator::Swarm { times.min(SWARM_TIMES_MAX) } else { times };
         let (created, removed) = subject.repeat(replicas, times).await?;

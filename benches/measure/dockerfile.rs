@@ -1,6 +1,6 @@
 //! Times a build of ten steps, compared with other builders.
 
-use crate::figures::record_time;
+use crate::figures::{first_if_brief, record_time};
 use crate::hosts::Hosts;
 use crate::run::{Engine, engines};
 use crate::series::Series;
@@ -65,8 +65,8 @@ async fn series(hosts: &mut Hosts, times: usize) -> Result<()> {
     write_context(dir.path())?;
     let context = dir.path().display().to_string();
     println!("min / median / max");
-    for (kind, flags) in [("cold", &["--no-cache"][..]), ("cached", &[]), ("one file changed", &[])]
-    {
+    let kinds = [("cold", &["--no-cache"][..]), ("cached", &[]), ("one file changed", &[])];
+    for &(kind, flags) in first_if_brief(&kinds, 1) {
         let args = [flags, &["-q", "-t", "shoal-bench", &context]].concat();
         let mut series: Vec<_> =
             builders.iter().map(|_| (Series::default(), String::new())).collect();

@@ -2,7 +2,7 @@
 //! the next write is acknowledged.
 
 use crate::api::{Sleepers, until};
-use crate::figures::record_time;
+use crate::figures::{first_if_brief, record_time};
 use crate::hosts::{Hosts, IMAGE};
 use crate::pairs::compare;
 use crate::series::Series;
@@ -32,7 +32,8 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
 async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
     hosts.join().await?;
     println!("min / median / max");
-    for fault in [Fault::Kill, Fault::Cut] {
+    let faults = first_if_brief(&[Fault::Kill, Fault::Cut], 1);
+    for &fault in faults {
         let mut took = Series::default();
         for _ in 0..times.unwrap_or(WORKER_TIMES) {
             took.push(lose_worker(hosts, fault).await?);
@@ -40,7 +41,7 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
         println!("worker, {fault:?}, to all {REPLICAS} tasks running elsewhere: {took}");
         record_time(&format!("worker, {fault:?}"), "shoal", took.median())?;
     }
-    for fault in [Fault::Kill, Fault::Cut] {
+    for &fault in faults {
         let mut took = Series::default();
         for number in 0..times.unwrap_or(LEADER_TIMES) {
             let name = format!("write-{fault:?}-{number}").to_lowercase();

@@ -6,6 +6,16 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::Duration;
 
+/// Whether to skip the slow parts that the report does not show.
+pub(crate) fn is_brief() -> bool {
+    std::env::var_os("SHOAL_BENCH_BRIEF").is_some()
+}
+
+/// Returns `all`, or only the first `count` of them if [`is_brief`].
+pub(crate) fn first_if_brief<T>(all: &[T], count: usize) -> &[T] {
+    if is_brief() { &all[..count] } else { all }
+}
+
 /// Appends a line to the file that `SHOAL_BENCH_FIGURES` names. Without that variable it does
 /// nothing.
 fn append(line: &str) -> Result<()> {

@@ -37,6 +37,8 @@
 //! * `SHOAL_BENCH_BUILDAH`: command line up to and with `build`; it has the image `busybox`.
 //! * `SHOAL_BENCH_PODMAN`: command line up to and without `run`; it has the image `busybox`.
 //!
+//! With `SHOAL_BENCH_BRIEF=1`, the benchmarks skip slow parts that `bench report` does not show.
+//!
 //! Needs root. Everything that it makes is removed, also when it fails.
 
 mod access;

@@ -2,7 +2,7 @@
 //! use.
 
 use crate::docker;
-use crate::figures::{record, record_time};
+use crate::figures::{first_if_brief, is_brief, record, record_time};
 use crate::hosts::{DOCKER_HOST, Hosts, IMAGE};
 use crate::memory::{Memory, with_arguments};
 use crate::series::Series;
@@ -88,12 +88,14 @@ async fn series(hosts: &mut Hosts, times: usize) -> Result<()> {
     for engine in &engines {
         engine.run(&["network", "create", NETWORK]).await?;
     }
-    for network in ["bridge", NETWORK, "none", "host"] {
+    for network in first_if_brief(&["bridge", NETWORK, "none", "host"], 1) {
         in_turn(&engines, &["run", "--rm", "--network", network, IMAGE, "true"], times).await?;
     }
     for engine in &engines {
         engine.run(&["network", "rm", NETWORK]).await?;
-        logs(engine).await?;
+        if !is_brief() {
+            logs(engine).await?;
+        }
         engine.run(&sleeper(&["--name", "sleeper"])).await?;
     }
     in_turn(&engines, &["exec", "sleeper", "true"], times).await?;

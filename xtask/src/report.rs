@@ -90,6 +90,7 @@ pub(crate) fn measure_and_write() -> Result<()> {
         run(sealed(&program)
             .args(bench.split(' '))
             .env("SHOAL_BENCH_NOMAD", &nomad)
+            .env("SHOAL_BENCH_BRIEF", "1")
             .env("SHOAL_BENCH_FIGURES", &raw))?;
     }
     let results = std::fs::read_to_string(raw)?;

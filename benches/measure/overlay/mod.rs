@@ -21,6 +21,7 @@ pub(crate) use polite::{check_health, serve};
 
 use crate::api::{Api, list, until};
 use crate::docker;
+use crate::figures::first_if_brief;
 use crate::hosts::{Hosts, IMAGE};
 use crate::orchestrator::Orchestrator;
 use anyhow::{Context as _, Result, bail};
@@ -53,8 +54,9 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
         let nodes = hosts.apis()?;
         for _ in 0..times.unwrap_or(1) {
             if is_chosen("traffic") {
-                traffic::swarm(&nodes, hosts.image(), false).await?;
-                traffic::swarm(&nodes, hosts.image(), true).await?;
+                for &encrypted in first_if_brief(&[false, true], 1) {
+                    traffic::swarm(&nodes, hosts.image(), encrypted).await?;
+                }
             }
             if is_chosen("requests") {
                 requests::swarm(&nodes, hosts.image()).await?;

@@ -1,6 +1,7 @@
 //! Measures TCP and UDP throughput, and round-trip time, between two network namespaces.
 
 use super::place::Netns;
+use crate::figures::{first_if_brief, record};
 use crate::pairs::compare;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::Value;
@@ -46,9 +47,9 @@ impl Way {
     /// Measures and reports everything.
     pub(super) async fn measure(&self) -> Result<()> {
         self.stream(&[], WARM_UP_SECONDS).await?;
-        for (kind, options) in KINDS {
+        for (kind, options) in first_if_brief(&KINDS, 1) {
             let outcome = self.stream(options, SECONDS).await?;
-            crate::figures::record(kind, &self.name, outcome.bits_per_second / 1e6)?;
+            record(kind, &self.name, outcome.bits_per_second / 1e6)?;
             let gbit = outcome.bits_per_second * f64::from(SECONDS) / 1e9;
             println!(
                 "{:<34} {kind:<19} {:>7.0} Mbit/s, {:>6} sent again, {:>4.1} % lost, {:.2} CPU s/Gbit",

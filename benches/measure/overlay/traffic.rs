@@ -5,6 +5,7 @@ use super::streams::Way;
 use super::wireguard_go::WireguardGo;
 use super::{IDLE, NETWORK, idle_everywhere};
 use crate::api::Api;
+use crate::figures::is_brief;
 use crate::hosts::Hosts;
 use anyhow::{Context as _, Result};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -26,6 +27,9 @@ pub(super) async fn measure(hosts: &Hosts, times: Option<usize>) -> Result<()> {
         raw(hosts)?.measure().await?;
         ours(hosts, "shoal").await?.measure().await?;
         WireguardGo::start(hosts).await?.way().measure().await?;
+        if is_brief() {
+            continue;
+        }
         set_offloads(hosts, "off").await?;
         let without = ours(hosts, "shoal, no offloads").await?.measure().await;
         set_offloads(hosts, "on").await?;
