@@ -44,7 +44,6 @@ fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
         match name {
             "shoal" => add(name, &[], &argv, &["build"]),
             "docker" => {
-                add("docker, classic", &["env", "DOCKER_BUILDKIT=0"], &argv, &["build"]);
                 // Attestations would give even a cached build a new image id.
                 let buildkit = ["env", "DOCKER_BUILDKIT=1", "BUILDX_NO_DEFAULT_ATTESTATIONS=1"];
                 add("docker, BuildKit", &buildkit, &argv, &["build"]);
