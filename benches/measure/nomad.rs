@@ -181,7 +181,7 @@ async fn run_job(docker: &Api, name: &str, tasks: usize) -> Result<Duration> {
 /// The cgroups that Nomad makes at the root of the machine's hierarchies. No setting moves them
 /// below the host's.
 fn nomads_cgroups() -> Vec<PathBuf> {
-    let places = ["nomad.slice", "cpuset/nomad", "freezer/nomad"];
+    let places = ["nomad.slice", "cpu/nomad", "cpuset/nomad", "freezer/nomad", "memory/nomad"];
     let places = places.into_iter().map(|place| Path::new("/sys/fs/cgroup").join(place));
     places.filter(|place| place.exists()).collect()
 }
