@@ -18,6 +18,7 @@ use crate::{Trace, damage};
 use parking_lot::Mutex;
 use shoal_guarantees::{Disturbance, Guarantee, Violation, expected};
 use shoal_model::NodeState;
+use shoal_model::cluster::node::DRAIN_TIMEOUT_DEFAULT;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,11 +136,27 @@ impl<'a> SmallRun<'a> {
         while !self.injector.faults.is_empty() {
             self.step()?;
         }
-        self.converge(HEALING, CALM, ServiceObserver::is_settled)?;
+        if !self.converge(HEALING, CALM, ServiceObserver::is_settled)? && self.is_drain_held() {
+            self.converge(DRAIN_TIMEOUT_DEFAULT, CALM, ServiceObserver::is_settled)?;
+        }
         for index in 0..self.observers.len() {
             self.record(index, self.observers[index].unsettled());
         }
         Ok(())
+    }
+
+    /// Whether only global services are unsettled, and a drained node runs a replica that may stay
+    /// there, as a member of a replica group may. The node's global tasks stop last, so they wait
+    /// for the drain's timeout.
+    fn is_drain_held(&self) -> bool {
+        let Some(state) = self.world.newest() else { return false };
+        let is_drained = |number| {
+            let node = self.world.node_id(number).and_then(|id| state.node(id));
+            node.is_some_and(|node| node.drain().is_some())
+        };
+        let mut services = self.schedule.services.iter().zip(&self.observers);
+        services.all(|(shape, observer)| shape.global || observer.is_settled())
+            && self.running.iter().any(|(node, container)| container.slot != 0 && is_drained(*node))
     }
 
     /// Runs until the cluster has been healthy, and `is_done` has been true of all services, for
