@@ -126,6 +126,15 @@ impl<'a> Observer<'a> {
         state.elections_due += usize::from(disturbance == Disturbance::LeaderOutage);
     }
 
+    /// Waits until everything that has happened so far was checked against a report. Without that,
+    /// a version that is rolled back at once may never be seen, and so can't explain a stop.
+    pub(super) async fn catch_up(&self) {
+        let now = self.timeline.now();
+        while self.state.lock().seen.as_ref().is_none_or(|seen| seen.now < now) {
+            sleep(SAMPLE_PERIOD).await;
+        }
+    }
+
     /// Must be called before a fault begins, and after it has ended.
     pub(super) fn set_contact(&self, host: &str, contact: Contact) {
         self.state.lock().latest.contacts.insert(host.to_owned(), contact);

@@ -62,6 +62,7 @@ impl User<'_> {
             if let Some(disturbance) = self.carry_out(*operation, observer).await {
                 observer.disturb(disturbance);
                 self.timeline.note(format!("user: {disturbance} is accepted"));
+                observer.catch_up().await;
             } else {
                 self.timeline.note(format!("user: it is too late for {operation:?}"));
             }
