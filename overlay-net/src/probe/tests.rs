@@ -361,6 +361,7 @@ fn a_node_without_endpoints_probes_rarely_until_it_learns_of_one() {
     let mut story = without_endpoints(4);
     assert_eq!(story.probes_per_second(), 2);
     story.detector.set_has_endpoints(Duration::from_millis(story.now_ms), true);
+    story.run(story.now_ms + 100);
     assert_eq!(story.probes_per_second(), 20);
     story.answers.remove(&3);
     story.time_to(&[3], 720);
