@@ -234,6 +234,12 @@ impl Fingerprint<'_> {
             let requested = began.and(self.world.service().history.changed_at);
             self.add(requested.map(|at| meta.updated_at <= at));
         }
+        if is_member && status.ready && *desired == TaskState::Running {
+            let node = node_id.and_then(|id| self.world.store.node(id));
+            let changed = node.filter(|node| !node.is_down() && meta.version < node.meta.version);
+            let age = changed.map_or(RETURN_WAIT_S, |node| self.age(node.meta.updated_at));
+            self.add(age.min(RETURN_WAIT_S));
+        }
         let has_restarted = status.restarts > 0 || !status.has_had_no_fault();
         if status.ready
             && *desired == TaskState::Running

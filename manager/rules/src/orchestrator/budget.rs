@@ -153,7 +153,7 @@ fn is_being_replaced(inputs: &Inputs<'_>, member: Unavailable<'_>) -> bool {
     let tasks = inputs.state.tasks_by_service(service.id);
     let mut live =
         tasks.filter(|it| it.slot == slot && is_live(it) && !inputs.stopping.contains(&it.id));
-    matches!(absence, Absence::Unproven(_))
+    matches!(absence, Absence::Unproven(_) | Absence::Unreported(_))
         || (service.id != inputs.service.id
             && service.unfinished_update().is_some_and(|it| it.state.is_moving())
             && live.all(|task| is_current(inputs.state, service, task)))

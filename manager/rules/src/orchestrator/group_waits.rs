@@ -61,7 +61,7 @@ impl Wait<'_> {
             | Absence::NodeUnreachable(_)
             | Absence::NoNode
             | Absence::ScaledAway => false,
-            Absence::NodeRestarting(_) => true,
+            Absence::NodeRestarting(_) | Absence::Unreported(_) => true,
             Absence::NotReady | Absence::Unproven(_) => {
                 let is_paused = service.unfinished_update().is_some_and(|it| it.state.is_paused());
                 !is_paused
@@ -108,7 +108,8 @@ pub fn waiting_for<'a>(state: &'a State, service: &'a Service, now: Moment) -> V
     let Some(members) = Members::of(state, service, now) else { return Vec::new() };
     let is_broken = |member: &Member<'_>| match member.absence {
         Some(Absence::Unproven(_)) => member.task.is_some_and(|it| !it.status.has_had_no_fault()),
-        absence => absence.is_some(),
+        Some(Absence::Unreported(_)) | None => false,
+        Some(_) => true,
     };
     let mut own = members.all.iter().filter(|member| member.service.id == service.id);
     if !own.any(is_broken) {

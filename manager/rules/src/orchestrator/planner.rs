@@ -15,17 +15,13 @@ use super::restart::{self, RestartDecision};
 use super::slot::{Slot, Vacancy, standing};
 use super::version::{is_updating, keeps_versions};
 use crate::Pass;
-use crate::task::proof::is_watched;
+use crate::task::proof::{RETURN_REPORTED_WITHIN, is_watched};
 use crate::task::{is_behind_broken_path, is_lost, orphan};
 use shoal_model::spec::OnPartition;
 use shoal_model::task::proof::Proof;
 use shoal_model::{Availability, NodeState, Task, TaskState, Timestamp};
 use shoal_store::{check_fit, holds_node};
 use std::time::Duration;
-
-/// A node that reconnects reports on all its tasks within this time. Until then, the store may show
-/// a task as serving although a reboot has ended it.
-const RETURN_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long an evicted task keeps running after the scheduler found no node for its replacement.
 /// That result may be out of date, or due to a node that is about to reconnect.

@@ -13,6 +13,10 @@ use std::time::Duration;
 /// The time allowed for the decision that a node is down to be committed to the store.
 const DOWN_STORED_WITHIN: Duration = Duration::from_secs(1);
 
+/// A node that reconnects reports on all its tasks within this time. Until then, the store may show
+/// a task as serving although a reboot has ended it.
+pub(crate) const RETURN_REPORTED_WITHIN: Duration = Duration::from_secs(10);
+
 /// Determines how long each of a service's tasks is known to have been healthy, at one moment.
 #[derive(Clone, Copy)]
 pub struct Proofs<'a> {

@@ -8,7 +8,7 @@ use shoal_model::service::UpdateStatus;
 use shoal_model::spec::replica_group::Membership;
 use shoal_model::stack::{Content, Item};
 use shoal_model::store::command::StoreAction;
-use shoal_model::{Task, TaskState, TaskStatus};
+use shoal_model::{NodeState, Task, TaskState, TaskStatus};
 use shoal_rules::orchestrator::group_waits;
 use shoal_rules::task::in_rotation;
 use std::collections::BTreeSet;
@@ -140,6 +140,20 @@ fn an_update_waits_for_a_member_that_is_away_and_goes_on_when_it_is_back() {
             assert_eq!((programs(world), states(world)), ("v2 v2 v2".into(), "completed".into()));
         });
     }
+}
+
+#[test]
+fn a_member_on_a_returning_node_is_not_available_before_the_node_could_report() {
+    each_group(|world| {
+        play(world, "cut c, wait 10");
+        release(world, "run=v2");
+        // The node is ready again, but its reports have not arrived.
+        world.set_node_state(world.node("c"), NodeState::Ready);
+        play(world, "down-limit 60, wait 9");
+        assert_eq!(programs(world), "- - -");
+        play(world, "heal c, down-limit 3, wait 60");
+        assert_eq!((programs(world), states(world)), ("v2 v2 v2".into(), "completed".into()));
+    });
 }
 
 #[test]

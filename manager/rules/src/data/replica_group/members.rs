@@ -1,7 +1,7 @@
 //! The members of a replica group, and its disruption budget.
 
 use crate::Moment;
-use crate::task::proof::Proofs;
+use crate::task::proof::{Proofs, RETURN_REPORTED_WITHIN};
 use crate::task::{in_rotation, placement_admits};
 use shoal_model::monitoring::sentence::Sentence;
 use shoal_model::sentence;
@@ -51,6 +51,9 @@ pub enum Absence {
     /// It is serving, but has not yet done so for its whole monitor window. Holds the remaining
     /// time, unless the wait will be ended by a report from its node.
     Unproven(Option<Duration>),
+    /// Its node may have just returned from a reboot, and has not reported on it since. Holds the
+    /// time for which such a report is still expected.
+    Unreported(Duration),
 }
 
 /// A member that is not available.
@@ -109,6 +112,7 @@ impl<'a> Members<'a> {
     pub fn next_change(&self) -> Option<Duration> {
         let waits = self.all.iter().filter_map(|member| match member.absence? {
             Absence::Unproven(left) => left,
+            Absence::Unreported(left) => Some(left),
             _ => None,
         });
         waits.min()
@@ -166,6 +170,7 @@ impl Unavailable<'_> {
             Absence::NoNode => Sentence::public("which no node can run"),
             Absence::NotReady => Sentence::public("which is not ready"),
             Absence::Unproven(_) => Sentence::public("which has not passed its monitor window"),
+            Absence::Unreported(_) => Sentence::public("whose node has not reported on it yet"),
         };
         sentence!("`{name}`, {why}", name = Sentence::owned(name, self.service.stack()), why)
     }
@@ -245,7 +250,7 @@ fn member<'a>(proofs: Proofs<'a>, slot: u64, tasks: &[&'a Task]) -> Member<'a> {
         {
             Some(Absence::NodeRestarting(id))
         }
-        _ if task.is_some() => task.and_then(|task| unproven(proofs, task)),
+        _ if task.is_some() => task.and_then(|it| unproven(proofs, it).or(unreported(proofs, it))),
         Some((id, Some(node)))
             if is_pinned && !placement_admits(node, &service.spec.task.placement) =>
         {
@@ -273,4 +278,13 @@ fn unproven(proofs: Proofs<'_>, task: &Task) -> Option<Absence> {
     let window = Duration::from_nanos(proofs.service.window_ns());
     let left = window.saturating_sub(proofs.now.age(task.serving_since()));
     (!is_first_run && !left.is_zero()).then_some(Absence::Unproven(Some(left)))
+}
+
+/// Returns `Absence::Unreported` if the task's status is older than a recent change of its node.
+/// The store shows a returning node as ready before it has the node's reports, and does not record
+/// which change was a return.
+fn unreported(proofs: Proofs<'_>, task: &Task) -> Option<Absence> {
+    let node = proofs.state.node(task.node_id?)?;
+    let left = RETURN_REPORTED_WITHIN.saturating_sub(proofs.now.age(node.meta.updated_at));
+    (task.meta.version < node.meta.version && !left.is_zero()).then_some(Absence::Unreported(left))
 }
