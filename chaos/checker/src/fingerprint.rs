@@ -235,10 +235,7 @@ impl Fingerprint<'_> {
             self.add(requested.map(|at| meta.updated_at <= at));
         }
         if is_member && status.ready && *desired == TaskState::Running {
-            let node = node_id.and_then(|id| self.world.store.node(id));
-            let changed = node.filter(|node| !node.is_down() && meta.version < node.meta.version);
-            let age = changed.map_or(RETURN_WAIT_S, |node| self.age(node.meta.updated_at));
-            self.add(age.min(RETURN_WAIT_S));
+            self.add(self.unreported_for(task));
         }
         let has_restarted = status.restarts > 0 || !status.has_had_no_fault();
         if status.ready
@@ -251,6 +248,13 @@ impl Fingerprint<'_> {
             Some(fence) => self.add(fence.as_secs()),
             None => self.add(not_before.filter(|_| !has_ended).map_or(0, |at| self.until(at))),
         }
+    }
+
+    /// Returns how many seconds have passed since the task's node changed without a report on it.
+    fn unreported_for(&self, task: &Task) -> u64 {
+        let node = task.node_id.and_then(|id| self.world.store.node(id));
+        let changed = node.filter(|node| !node.is_down() && task.meta.version < node.meta.version);
+        changed.map_or(RETURN_WAIT_S, |node| self.age(node.meta.updated_at).min(RETURN_WAIT_S))
     }
 
     fn late_action(&mut self, action: &StoreAction) {
