@@ -235,14 +235,17 @@ impl<'a> Progress<'a> {
     /// begun to replace.
     fn awaits_failover(&self, step: &Step<'_>) -> bool {
         let spec = &self.service.spec;
+        // The task of a removed node holds no node, but blocks its slot until its fence expires.
+        let is_fenced = |task: &Task| task.unexpired_fence().is_some();
         let can_move = |task: &Task| {
-            holds_node(task)
-                && task.volumes.is_empty()
-                && (spec.down_limit_ms.is_none() || self.is_unproven(task))
+            let times_out = spec.down_limit_ms.is_none() || self.is_unproven(task);
+            task.volumes.is_empty() && (is_fenced(task) || (holds_node(task) && times_out))
         };
         // A slot without a live task is filled once its stopped tasks are given up.
         let is_empty = step.tasks.live().next().is_none();
-        let awaited = |task: &&Task| if is_empty { holds_node(task) } else { is_live(task) };
+        let awaited = |task: &&Task| {
+            if is_empty { holds_node(task) || is_fenced(task) } else { is_live(task) }
+        };
         let mut tasks = step.tasks.all().filter(awaited).peekable();
         spec.mode != ServiceMode::Global && tasks.peek().is_some() && tasks.all(can_move)
     }

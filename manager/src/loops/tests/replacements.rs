@@ -165,10 +165,12 @@ fn an_update_stops_no_second_slot_when_the_first_loses_its_node_during_its_turn(
 
 #[test]
 fn a_stop_first_update_keeps_the_last_task_until_a_fenced_slot_has_failed_over() {
-    check(
-        "node a, node b, service web 2 stop monitor=2, cut a, wait 4
-         release web run=unready, wait 30, versions web.1 2, versions web.2 1",
-    );
+    for fault in ["cut a, wait 4", "cut a, wait 4, remove a"] {
+        check(&format!(
+            "node a, node b, service web 2 stop monitor=2, {fault}
+             release web run=unready, wait 30, versions web.1 2, versions web.2 1"
+        ));
+    }
 }
 
 #[test]
