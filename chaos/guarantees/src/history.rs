@@ -179,6 +179,10 @@ impl History {
                     history.could_be_spared &= !other.version.is_good();
                 }
             }
+            // A stop that was decided can't be cancelled when a drain then takes the spared task.
+            if known.is_some_and(|it| it.rotation == Rotation::Left) {
+                history.could_be_spared &= !self.loses_good_task_to_drain(seen);
+            }
             let was_running = known.filter(|known| !matches!(known.phase, Phase::Stopping(_)));
             if let Some(known) = was_running
                 && process.phase == Phase::Stopping(StopCause::Requested)
@@ -195,6 +199,14 @@ impl History {
         self.note_capacity(seen);
         self.previous = Some(seen.service);
         stops
+    }
+
+    /// Whether a good task leaves rotation in this observation because it must leave its node, and
+    /// may be stopped without a replacement.
+    fn loses_good_task_to_drain(&self, seen: &Observation) -> bool {
+        let left = seen.processes.iter().filter(|it| it.version.is_good() && !it.is_in_rotation);
+        left.filter_map(|it| self.of(it))
+            .any(|was| was.rotation == Rotation::In && was.was_evicted && was.lacks_replacement)
     }
 
     fn note_unnoticed_members(&mut self, seen: &Observation) {

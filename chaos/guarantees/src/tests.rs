@@ -201,6 +201,12 @@ fn a_bad_version_spares_the_last_good_task() {
         "replicas 2; serve 1.1@1; serve 2.1@2; update 8; stop 1.1@1; exit 1.1@1; serve 1.8@1";
     check(first, &[]);
     check(&format!("{first}; stop 2.1@2"), &[G::BadVersionSparesLastGoodTask]);
+    // A drain that has no node to move to takes the spared task, after or before the update's stop.
+    let both = "replicas 2; serve 1.1@1; serve 2.1@2; update 8";
+    let drain = "drain 2; drain 3; cut 1; leave 2.1@2; stop 2.1@2; heal 1";
+    check(&format!("{both}; leave 1.1@1; {drain}; stop 1.1@1"), &[]);
+    let spared = &[G::BadVersionSparesLastGoodTask];
+    check(&format!("{both}; {drain}; leave 1.1@1; stop 1.1@1"), spared);
 }
 
 #[test]
