@@ -170,6 +170,8 @@ impl History {
                 history.left_for_unreachable = false;
             } else if known.is_some_and(|it| it.rotation == Rotation::In) {
                 history.left_for_unreachable = self.has_only_unreachable_peers(seen, process);
+                // The managers count on another task of the slot until they learn of its exit.
+                history.lacks_replacement |= seen.unreported_exits.contains(&process.slot);
             }
             // The managers count on a task until its failure is reported, so an unreported failure
             // in the same slot excuses a missing replacement.

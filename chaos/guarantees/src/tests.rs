@@ -210,6 +210,13 @@ fn a_bad_version_spares_the_last_good_task() {
 }
 
 #[test]
+fn a_successor_may_be_discarded_while_the_loss_of_the_old_task_is_unreported() {
+    let lost = "start-first; serve 1.1@1; update 2; cut 1; exit 1.1@1; serve 1.2@2; update 3";
+    check(&format!("{lost}; unreported 1; leave 1.2@2; stop 1.2@2"), &[]);
+    check(&format!("{lost}; down 1; leave 1.2@2; stop 1.2@2"), &[G::PlannedWorkKeepsCapacity]);
+}
+
+#[test]
 fn a_group_loses_no_second_member() {
     let group = "volume; replicas 3; serve 1.1@1; serve 2.1@2; serve 3.1@3; update 2";
     check(&format!("{group}; leave 1.1@1; stop 1.1@1"), &[]);
