@@ -269,6 +269,9 @@ fn switch_over(
             && step.tasks.gap(progress.proofs).is_some()
     };
     let empty = progress.steps.iter().filter(|step| is_empty(step)).count();
+    // The slot of the last good task goes last, so a slot that does not serve must not wait for it.
+    let spared = progress.steps.iter().filter(|it| is_empty(it) && Some(it.place) == last_good);
+    let spared = spared.count();
     let mut note = None;
     for step in progress.at(&[Stage::Prepared, Stage::Cramped]) {
         if step.stage == Stage::Prepared && progress.starts_first(step) {
@@ -298,6 +301,7 @@ fn switch_over(
         }
         // The slots that a drain or an earlier update has emptied count against the parallelism
         // too.
+        let empty = if step.old.iter().any(|old| is_serving(old)) { empty } else { empty - spared };
         let waits = Some(step.place) == last_good
             || (step.stage == Stage::Cramped && capacity_comes)
             || (capacity <= empty && !is_empty(step))
