@@ -9,6 +9,7 @@ use super::plan::WORKERS;
 use super::programs::{self, Program};
 use super::reports::Report;
 use super::timeline::Timeline;
+use crate::harness::within;
 use parking_lot::Mutex;
 use shoal_guarantees::{
     Contact, Disturbance, Limits, Mode, Monitor, Node, Observation, Phase, Process, Rollout,
@@ -22,6 +23,8 @@ use tokio::time::sleep;
 /// Far shorter than a program takes to start or to stop, so no phase is missed.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(50);
 const REPORT_PERIOD: Duration = Duration::from_millis(150);
+/// How long the managers may give no report. It covers all faults of a round.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(180);
 /// The time limits of the invariants, with a wide margin for unoptimised daemons on a busy machine.
 const LIMITS: Limits =
     Limits { reaction: Duration::from_secs(15), replacement: Duration::from_secs(25) };
@@ -130,9 +133,11 @@ impl<'a> Observer<'a> {
     /// a version that is rolled back at once may never be seen, and so can't explain a stop.
     pub(super) async fn catch_up(&self) {
         let now = self.timeline.now();
-        while self.state.lock().seen.as_ref().is_none_or(|seen| seen.now < now) {
-            sleep(SAMPLE_PERIOD).await;
-        }
+        within(REPORT_WAIT_MAX, "the managers have reported on the operation", async || {
+            let checked = self.state.lock().seen.as_ref().map(|seen| seen.now);
+            if checked >= Some(now) { Ok(()) } else { Err(format!("checked until {checked:?}")) }
+        })
+        .await;
     }
 
     /// Must be called before a fault begins, and after it has ended.
