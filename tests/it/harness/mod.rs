@@ -53,6 +53,11 @@ pub(crate) fn shoal_program() -> PathBuf {
     program.expect("`shoal` is missing: build it with `cargo build --package shoal-cli`")
 }
 
+/// Another version of `shoal`, whose path `cargo xtask upgrade` has put in this variable.
+pub(crate) fn other_version(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("`{variable}` is not set")).into()
+}
+
 /// Returns the path of the client-only build, which is the one for macOS. It is next to the `shoal`
 /// program.
 pub(crate) fn portable_program() -> PathBuf {

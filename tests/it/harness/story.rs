@@ -1,7 +1,7 @@
 //! Runs the test scripts that drive a whole cluster from outside. Each begins with `story.sh`.
 
 use crate::daemon::full_disk::{fill, fill_rest, inside, on_small_disk};
-use crate::harness::{TestCluster, docker_program, replace_binary, shoal_program};
+use crate::harness::{TestCluster, docker_program, other_version, replace_binary, shoal_program};
 use nix::sys::personality::{self, Persona};
 use nix::sys::signal::Signal;
 use shoal_playground::HostSize;
@@ -84,6 +84,7 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
         "upgrade" => replace_binary(test, host, &shoal_program()).await,
+        "downgrade" => replace_binary(test, host, &other_version("SHOAL_OLD")).await,
         // The daemon inherits this thread's personality, so the node appears to be 32-bit until the
         // daemon's next start.
         "narrow" => {

@@ -5,7 +5,8 @@ use crate::harness::flow::{PORT, netd_pid};
 use crate::harness::netcheck;
 use crate::harness::story::play;
 use crate::harness::{
-    TestCluster, docker_program, eventually, replace_binary, shoal_program, with_program,
+    TestCluster, docker_program, eventually, other_version, replace_binary, shoal_program,
+    with_program,
 };
 use crate::networks::flows::{Flows, Stage};
 use serde_json::{Value, json};
@@ -28,7 +29,7 @@ const WRITE_PERIOD: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
-    let old = program("SHOAL_OLD");
+    let old = other_version("SHOAL_OLD");
     let this = shoal_program();
     with_program(old.clone(), 3, 2, &[], async |test| {
         let mut run = Run::start(test).await;
@@ -51,7 +52,7 @@ fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_an_older_cluster_keeps_its_routes_copies_backups_and_alerts() {
-    let old = program("SHOAL_OLD");
+    let old = other_version("SHOAL_OLD");
     let variables = [("OLD", old.display().to_string()), ("LEVEL", FEATURE_LEVEL.to_string())];
     with_program(old, 3, 2, &[], async |test| {
         test.cluster().join_all().await.unwrap();
@@ -62,8 +63,20 @@ fn root_an_older_cluster_keeps_its_routes_copies_backups_and_alerts() {
 
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
+fn root_an_older_cluster_continues_its_updates_and_its_drain() {
+    let old = other_version("SHOAL_OLD");
+    let variables = [("OLD", old.display().to_string()), ("LEVEL", FEATURE_LEVEL.to_string())];
+    with_program(old, 3, 2, &[], async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(5).await;
+        play(test, "upgrades/under_way", &variables).await;
+    });
+}
+
+#[test]
+#[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_an_older_cluster_keeps_its_data_and_users_when_its_files_are_deployed_again() {
-    let old = program("SHOAL_OLD");
+    let old = other_version("SHOAL_OLD");
     let variables = [("OLD", old.display().to_string()), ("LEVEL", FEATURE_LEVEL.to_string())];
     with_program(old, 3, 0, &[], async |test| {
         test.cluster().join_all().await.unwrap();
@@ -80,7 +93,7 @@ fn root_an_older_cluster_keeps_its_data_and_users_when_its_files_are_deployed_ag
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_fields_of_the_next_version_are_used_once_the_last_node_has_it() {
     let this = shoal_program();
-    let next = program("SHOAL_NEXT");
+    let next = other_version("SHOAL_NEXT");
     with_program(this.clone(), 3, 2, &[], async |test| {
         let mut run = Run::start(test).await;
         run.install(&next, &MIXED[..4]).await;
@@ -113,7 +126,7 @@ fn root_fields_of_the_next_version_are_used_once_the_last_node_has_it() {
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_a_newer_manager_joins_and_older_nodes_are_refused_after_the_rise() {
     let this = shoal_program();
-    let next = program("SHOAL_NEXT");
+    let next = other_version("SHOAL_NEXT");
     with_program(this.clone(), 3, 1, &[], async |test| {
         replace_binary(test, "manager2", &next).await;
         test.cluster().join_all().await.unwrap();
@@ -374,10 +387,6 @@ fn assert_counts(output: &str) {
     for (line, number) in output.lines().zip(1..) {
         assert_eq!(line.parse::<u32>(), Ok(number), "a line is lost or doubled");
     }
-}
-
-fn program(variable: &str) -> PathBuf {
-    std::env::var_os(variable).unwrap_or_else(|| panic!("`{variable}` is not set")).into()
 }
 
 mod ci {
