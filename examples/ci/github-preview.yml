@@ -27,7 +27,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: OWNER/shoal/action@v0.3.0
+      - uses: OWNER/shoal/action@v0.4.0
         id: shoal
         env:
           # The Compose file has `${SITE:-shop.example.com}` as the host of its route.
@@ -43,7 +43,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: OWNER/shoal/action@v0.3.0
+      - uses: OWNER/shoal/action@v0.4.0
         with:
           address: ${{ vars.SHOAL_ADDRESS }}
           release-key: ${{ vars.SHOAL_RELEASE_KEY }}

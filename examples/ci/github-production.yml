@@ -23,7 +23,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: OWNER/shoal/action@v0.3.0
+      - uses: OWNER/shoal/action@v0.4.0
         id: shoal
         with:
           address: ${{ vars.SHOAL_ADDRESS }}

@@ -2,7 +2,7 @@
 # docs/guides/ci.md says how to add the users and the variables SHOAL_ADDRESS, SHOAL_AUDIENCE and SHOAL_RELEASE_KEY.
 variables:
   # Put the repository that you got Shoal from in place of OWNER/shoal.
-  SHOAL_RELEASE_URL: https://github.com/OWNER/shoal/releases/download/v0.3.0
+  SHOAL_RELEASE_URL: https://github.com/OWNER/shoal/releases/download/v0.4.0
 
 .shoal:
   image: debian:stable-slim

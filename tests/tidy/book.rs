@@ -78,6 +78,8 @@ fn only_the_pages_on_upgrades_speak_of_old_versions() {
     pages.retain(|page| !ALLOWED.iter().any(|allowed| page.ends_with(allowed)));
     let mut found = Vec::new();
     for page in pages {
+        // The measurements name the version that was measured, which must be the newest.
+        let releases = &releases[usize::from(page.ends_with("reference/measurements.md"))..];
         for line in prose(&page).lines() {
             if releases.iter().any(|release| names_version(line, release)) {
                 found.push(format!("{}: {line}", page.display()));

@@ -57,6 +57,8 @@ END
 
     make_team
     make_project
+    # What 0.3.0 did not have.
+    shoal svc create -q --name trio --replicas 0 --replica-group trio --no-resolve-image app
 
     mkdir backup && shoal swarm backup --key-file backup/key backup/state
     power_off
@@ -142,6 +144,7 @@ read_archive() {
     has shop_db on worker1 shoal swarm restore --dry-run --key-file "$HOSTS/backup/key" "$HOSTS/backup/state"
 
     [[ $archive == */0.[12].0/* ]] || read_project
+    [[ $archive == */0.[123].0/* ]] || has 'replica-group' shoal svc inspect trio
 
     # A cluster from before the setting keeps the cloud's metadata service open, and is advised until it has chosen.
     advice() { shoal doctor | grep ' metadata ' || true; }
