@@ -93,8 +93,8 @@ usage: cargo xtask COMMAND
   fuzz repeat TARGET FILE
                    run a fuzz target on one input
   mutants MINUTES [FLAG…]
-                   mutation testing of the rules for primary nodes, fencing and permissions, for MINUTES; fails if the
-                   tests miss a mutant (installs cargo-mutants, and passes the flags to it)
+                   mutation testing of the planner and of the rules for primary nodes, fencing and permissions, for MINUTES;
+                   fails if the tests miss a mutant (installs cargo-mutants, and passes the flags to it)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
