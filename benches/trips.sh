@@ -1,5 +1,5 @@
 #!/bin/bash
-# trips.sh SHOAL [EARLIER]: prints the table of a far client in docs/reference/measurements.md, for the program SHOAL.
+# trips.sh SHOAL [EARLIER]: prints the round trips of a client with high latency, for the program SHOAL.
 #
 # Each client reaches a daemon of its own version over ssh, through a relay with 100 ms for a round trip. EARLIER is another
 # build of `shoal` to compare with. Docker's client talks to the daemon of SHOAL.

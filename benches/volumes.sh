@@ -1,5 +1,5 @@
 #!/bin/bash
-# volumes.sh SHOAL [PERCENT] [PART…]: prints the table of volumes in docs/reference/measurements.md, for the program SHOAL.
+# volumes.sh SHOAL [PERCENT] [PART…]: prints how long backups, moves and copies of volumes take, for the program SHOAL.
 #
 # PERCENT scales all sizes and times down, to try the script. The parts are `postgres`, `freezes`, `moves` and `whole`.
 # ROUNDS is the number of moves with snapshots, 3 by default.

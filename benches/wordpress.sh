@@ -1,5 +1,5 @@
 #!/bin/bash
-# wordpress.sh SHOAL [ROUNDS]: prints the table of WordPress in docs/reference/measurements.md, for the program SHOAL.
+# wordpress.sh SHOAL [ROUNDS]: prints the requests per second and the memory of WordPress, for the program SHOAL.
 #
 # One Compose file with Debian's WordPress, MariaDB and nginx runs twice on one host: as a stack behind Shoal's proxy, and
 # in Docker behind Traefik. They take turns, for 5 rounds by default. It needs root, and `docker-compose` and `traefik` on the PATH.
