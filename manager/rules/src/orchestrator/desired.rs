@@ -1,5 +1,6 @@
 //! The actions by which the planner changes the desired state of a task.
 
+use super::budget::is_broken;
 use super::inputs::{Inputs, NodePresence, is_wanted};
 use crate::Pass;
 use shoal_model::cluster::level;
@@ -16,6 +17,9 @@ pub(super) const fn start(task: &Task) -> StoreAction {
 
 /// Stops a task and keeps its record. If its node is lost, the same action also marks the task as
 /// given up, so the store rejects the action if the node has returned meanwhile.
+///
+/// A [broken](is_broken) member of a replica group stops without waiting for the disruption budget.
+/// The store rejects that action too if the member has recovered meanwhile.
 pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
     // A task that was only prepared has never run, so it can be given up without waiting for it to
     // be fenced.
@@ -23,6 +27,11 @@ pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
         task.desired == TaskState::Ready || inputs.down_nodes.of(task) == NodePresence::Lost;
     if is_over && can_be_given_up(inputs, task) {
         StoreAction::GiveUp { task_id: task.id }
+    } else if task.desired == TaskState::Running
+        && task.status.state == TaskState::Running
+        && is_broken(inputs, task)
+    {
+        stop_unless_changed(task)
     } else {
         StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown }
     }
