@@ -213,8 +213,9 @@ impl History {
 
     fn note_unnoticed_members(&mut self, seen: &Observation) {
         let members = self.processes.iter().map(|(process, _)| process);
+        // A service that is no group yet may be scaled up before the node timeout.
         let cut_off = members
-            .filter(|it| seen.service.is_group() && it.is_in_rotation && !seen.is_connected(it));
+            .filter(|it| seen.service.has_volume && it.is_in_rotation && !seen.is_connected(it));
         let unnoticed = &mut self.service.unnoticed_members;
         unnoticed.extend(cut_off.map(|it| (it.slot, it.node)));
         unnoticed.retain(|(slot, node)| {

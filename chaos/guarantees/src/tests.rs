@@ -225,6 +225,10 @@ fn a_group_loses_no_second_member() {
     let died = format!("{group}; cut 3; exit 3.1@3");
     check(&format!("{died}; leave 1.1@1; stop 1.1@1"), &[]);
     check(&format!("{died}; down 3; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
+    let died = "volume; replicas 2; serve 1.1@1; serve 2.1@2; update 2; cut 2; exit 2.1@2";
+    let grown = format!("{died}; replicas 3; serve 3.2@3");
+    check(&format!("{grown}; leave 1.1@1; stop 1.1@1"), &[]);
+    check(&format!("{grown}; down 2; leave 1.1@1; stop 1.1@1"), &[G::GroupKeepsQuorum]);
     // They learn of a crash from the report of the member's node.
     let crashed = format!("{group}; exit 3.1@3; unreported 3");
     check(&format!("{crashed}; leave 1.1@1; reported; stop 1.1@1"), &[]);
