@@ -430,7 +430,8 @@ fn updated(
     } else if history.rotation == Rotation::In {
         history.left_for = (!is_down).then_some(seen.service.version.behavior);
         history.left_paused = seen.service.rollout.is_paused();
-        history.could_be_spared = seen.can_spare_a_task(service.peak_capacity);
+        // Scaling to zero stops every task, even if the service is scaled up before they exit.
+        history.could_be_spared = seen.wanted() > 0 && seen.can_spare_a_task(service.peak_capacity);
         history.rotation = if is_down { Rotation::GivenUp } else { Rotation::Left };
         let budget = seen.service.parallelism;
         let in_rotation = seen.processes.iter().filter(|it| it.is_in_rotation).map(|it| it.slot);

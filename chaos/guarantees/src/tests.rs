@@ -201,6 +201,14 @@ fn a_bad_version_spares_the_last_good_task() {
         "replicas 2; serve 1.1@1; serve 2.1@2; update 8; stop 1.1@1; exit 1.1@1; serve 1.8@1";
     check(first, &[]);
     check(&format!("{first}; stop 2.1@2"), &[G::BadVersionSparesLastGoodTask]);
+    // A scaling to zero takes it too, even if the service is scaled up again before it stops.
+    let beside = format!("start-first; {update}; serve 1.8@2");
+    let stops = "stop 1.8@2; stop 1.1@1";
+    check(&format!("{beside}; replicas 0; leave 1.1@1; leave 1.8@2; replicas 2; {stops}"), &[]);
+    check(
+        &format!("{beside}; leave 1.1@1; leave 1.8@2; {stops}"),
+        &[G::PlannedWorkKeepsCapacity, G::BadVersionSparesLastGoodTask],
+    );
     // A drain that has no node to move to takes the spared task, after or before the update's stop.
     let both = "replicas 2; serve 1.1@1; serve 2.1@2; update 8";
     let drain = "drain 2; drain 3; cut 1; leave 2.1@2; stop 2.1@2; heal 1";
