@@ -51,6 +51,8 @@ pub(super) struct Scene<'a> {
 struct Past {
     /// Whether the program had an open request while its task was due to stop.
     was_awaited: bool,
+    /// Whether it was unhealthy at the previous observation.
+    was_unhealthy: bool,
     stop: Option<StopCause>,
 }
 
@@ -290,7 +292,8 @@ impl ServiceObserver {
             self.note(Sighting::TaskFenced, true);
         } else if past.stop.is_none() && execution.is_signalled() {
             let is_member = !world.with_plan(|plan| plan.removed.contains(&node));
-            let is_unhealthy = execution.health() == Health::Unhealthy;
+            // The program may have recovered in the moment between its last probe and the signal.
+            let is_unhealthy = past.was_unhealthy || execution.health() == Health::Unhealthy;
             let is_requested = is_unwanted && is_member && !is_unhealthy;
             past.stop = Some(if is_requested { StopCause::Requested } else { StopCause::Other });
             self.note(Sighting::UnhealthyTaskStopped, is_unhealthy);
@@ -298,6 +301,7 @@ impl ServiceObserver {
             self.note(Sighting::DrainTimedOut, is_requested && has_request && !is_in_time);
         }
         past.was_awaited |= is_unwanted && has_request;
+        past.was_unhealthy = execution.health() == Health::Unhealthy;
         let phase = match past.stop {
             Some(cause) => Phase::Stopping(cause),
             None if execution.answers() => Phase::Serving,
