@@ -36,6 +36,9 @@ use manager1
 # Both fail if their command does, so that a failure is never taken for empty output.
 sorted() { (set -o pipefail; "$@" | sort); }
 lines() { (set -o pipefail; "$@" | wc -l); }
+# `more_than NUMBER COMMAND…` checks the number that a command prints. `grows COMMAND…` waits until that number has risen.
+more_than() { [ "$("${@:2}")" -gt "$1" ]; }
+grows() { local before; before=$("$@"); soon more_than "$before" "$@"; }
 
 create() { docker service create -d --no-resolve-image --stop-signal KILL --name "$@"; }
 update() { docker service update -d --no-resolve-image "$@"; }

@@ -11,8 +11,6 @@ export REPOSITORY=$PWD/volumes SRV=$PWD/projects/srv
 old() { SHOAL=$OLD "$@"; }
 new() { "$@"; }
 from() { (cd "projects/$1" && "${@:2}"); }
-more_than() { [ "$("${@:2}")" -gt "$1" ]; }
-grows() { local before; before=$("$@"); soon more_than "$before" "$@"; }
 site() { remote curl -fsS --noproxy '*' -m 10 --cacert root.pem https://shop.localhost/; }
 rows() { shoal svc exec shop_db cat rows; }
 # `has_rows NUMBER COMMAND…`: the output counts from 1 without a gap, at least up to that number.

@@ -7,8 +7,6 @@ here=${0%/*}
 
 old() { SHOAL=$OLD "$@"; }
 level() { shoal info --format '{{.Swarm.FeatureLevel}}'; }
-more_than() { [ "$("${@:2}")" -gt "$1" ]; }
-grows() { local before; before=$("$@"); soon more_than "$before" "$@"; }
 # shellcheck disable=SC2046 # Each id is an argument.
 processes() { sorted docker inspect -f '{{.Name}} {{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q); }
 version() { within "$1" sh -c 'echo $V'; }

@@ -8,8 +8,6 @@ here=${0%/*}
 old() { SHOAL=$OLD "$@"; }
 # Runs a program in a host's network until this script ends.
 beside() { setpriv --pdeathsig KILL nsenter --net="$NETNS/$1" "${@:2}" 8>&- 9<&- & }
-more_than() { [ "$("${@:2}")" -gt "$1" ]; }
-grows() { local before; before=$("$@"); soon more_than "$before" "$@"; }
 backups() { lines ls repository/snapshots; }
 copied_at() { volume data '{{range .Copies}}{{.AsOf}}{{end}}' | grep ^2 | date -f - +%s%N; }
 # shellcheck disable=SC2046 # Each id is an argument.
