@@ -16,8 +16,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # c900aa98 and c8fa9f85 are 0.1.0 and 0.2.0, from which every version upgrades.
-        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, upgrade c8fa9f85, model-check, simulate 60, rollouts 100, guest, cross, fuzz 5, mutants 240]
+        # c900aa98, c8fa9f85 and 4b8112fa2 are 0.1.0, 0.2.0 and 0.3.0, from which every version upgrades.
+        lane: [ci, long, clients, soak, endurance, upgrade c900aa98, upgrade c8fa9f85, upgrade 4b8112fa2, model-check, simulate 60, rollouts 100, guest, cross, fuzz 5, mutants 240]
     container:
       image: rust:1-bookworm
       options: --privileged --cgroupns=host --init
