@@ -298,7 +298,7 @@ impl Fingerprint<'_> {
         } = status;
         self.add((state, ready, proof, awaits_port, refusals.is_empty()));
         // The planner asks whether a stopped task has run.
-        self.add(*state == TaskState::Shutdown && container.is_some());
+        self.add(matches!(state, TaskState::Shutdown | TaskState::Orphaned) && container.is_some());
         if !state.is_terminal() {
             let crashes = exits.iter().filter(|exit| exit.is_crash()).count();
             self.add((

@@ -186,13 +186,13 @@ impl<'a> Slot<'a> {
 
     /// Whether the task replaces an earlier task of the same version that has run.
     pub(super) fn is_restored(&self, task: &Task) -> bool {
-        self.all().any(|other| {
-            (other.spec_version == task.spec_version && other.id != task.id)
-                && matches!(
-                    other.status.state,
-                    TaskState::Running | TaskState::Shutdown | TaskState::Orphaned
-                )
-        })
+        let has_run = |other: &Task| match other.status.state {
+            TaskState::Running => true,
+            // A successor that was only prepared ends in these states too.
+            TaskState::Shutdown | TaskState::Orphaned => other.status.container.is_some(),
+            _ => false,
+        };
+        self.all().any(|it| it.spec_version == task.spec_version && it.id != task.id && has_run(it))
     }
 
     /// Returns `Some` if an update or a move has stopped the slot's task, and its successor has not

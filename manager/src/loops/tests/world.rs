@@ -22,6 +22,7 @@ use shoal_model::primitives::time::ClockWatch;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::OnPartition;
 use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::task::ContainerStatus;
 use shoal_model::task::proof::Proof;
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node,
@@ -330,6 +331,13 @@ impl World {
     }
 
     fn report(&self, task: &Task, state: TaskState) -> StoreAction {
+        let runs = state == TaskState::Running;
+        let container = (runs || task.status.container.is_some()).then(|| ContainerStatus {
+            container_id: ContainerId::from_bytes([1; 32]),
+            pid: u32::from(runs),
+            exit_code: 0,
+            has_volumes: task.status.container.as_ref().is_some_and(|it| it.has_volumes),
+        });
         StoreAction::SetTaskStatus {
             task_id: task.id,
             status: Box::new(TaskStatus {
@@ -344,6 +352,7 @@ impl World {
                 awaits_port: state == TaskState::Running
                     && !self.is_ready(task)
                     && !task.route_ports.is_empty(),
+                container,
                 ..task.status.clone()
             }),
         }
