@@ -6,6 +6,7 @@ use shoal_model::store::command::StoreAction;
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord};
 use shoal_model::{TaskState, TaskStatus};
 use shoal_rules::cluster::reachability::unreachable;
+use shoal_rules::task::broken_path;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MESH: &str = "node a, mesh a, node b, mesh b, network n 10.1.0.0/24";
@@ -174,4 +175,25 @@ fn the_virtual_ip_that_has_been_free_longest_is_reused() {
         play(&mut world, "delete web");
     }
     assert_eq!(seen, [6, 5, 4, 3, 2, 6, 5]);
+}
+
+#[test]
+fn a_failing_successor_does_not_hold_up_the_drain_of_slots_that_were_crashing_before() {
+    let mut world = World::new();
+    play(&mut world, "node a, service web 2 restart=none monitor=2, node b, wait 5");
+    let (at, cause) = (world.wall(), ExitCause::Program);
+    let exit = ExitRecord { container_id: None, at, exit_code: 1, reason: String::new(), cause };
+    report(&mut world, "web", |status| status.exits = vec![exit.clone()]);
+    play(&mut world, "sick web failed, drain a, wait 60, = web.1@b:failed web.2@b:failed");
+}
+
+#[test]
+fn a_successor_that_no_node_reaches_is_named_as_the_reason_for_the_wait() {
+    let mut world = World::new();
+    play(&mut world, &format!("{MESH}, service web 1 start-first monitor=5 net=n, pause a"));
+    play(&mut world, "release web run=new");
+    set_unreachable(&mut world, "b", true);
+    let tasks = world.live("web.1");
+    let reasons = Vec::from_iter(tasks.iter().filter_map(|task| broken_path(&world.state, task)));
+    assert!(matches!(&reasons[..], [it] if it.contains("`web.1` on node `b`")), "{reasons:?}");
 }

@@ -121,15 +121,18 @@ fn replacements_that_fail_cost_a_stranded_task_nothing() {
 
 #[test]
 fn a_shutdown_moves_a_task_before_it_has_stopped() {
-    check(
-        "node a
-         service web 1
-         node b
-         stuck a
-         shutdown a
-         = web.1@b
-         containers 2",
-    );
+    // An anonymous volume is never shared with the replacement.
+    for options in ["", "volume="] {
+        check(&format!(
+            "node a
+             service web 1 {options}
+             node b
+             stuck a
+             shutdown a
+             = web.1@b
+             containers 2"
+        ));
+    }
 }
 
 #[test]
@@ -137,6 +140,7 @@ fn a_task_that_may_not_run_twice_or_has_nowhere_to_go_outlives_a_shutdown() {
     let services = [
         "1 stop",
         "1 volume=data",
+        "1 bind=/srv/data",
         "1 job=1",
         "1 down-limit=600",
         "1 constraint=node.labels.fast==yes",

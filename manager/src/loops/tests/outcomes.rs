@@ -6,7 +6,7 @@ use crate::analysis_results::AnalysisResults;
 use shoal_model::route::traffic_poll::{Counts, Score, Versions};
 use shoal_model::spec::{FailureAction, UpdateOrder};
 use shoal_model::{ServiceMode, ServiceSpec};
-use shoal_rules::release_analysis::{AnalysisResult, Release};
+use shoal_rules::release_analysis::{AnalysisResult, Release, unconfirmed_failures};
 use shoal_rules::service::update;
 
 const SCORE: Score = {
@@ -92,4 +92,14 @@ fn a_canary_is_aborted_or_promoted_by_its_outcome() {
     pronounce(&mut world, &analysis_results, AnalysisResult::Proven(SCORE));
     play(&mut world, "state web completed");
     assert_eq!(counts(&world), (0, 4));
+}
+
+#[test]
+fn an_update_that_goes_on_despite_unconfirmed_failures_warns_of_them() {
+    let (mut world, analysis_results) = analysed_shop(1);
+    release(&mut world, |_| {});
+    pronounce(&mut world, &analysis_results, AnalysisResult::Unconfirmed(SCORE));
+    play(&mut world, "state web completed");
+    let warning = unconfirmed_failures(&world.service("web")).unwrap();
+    assert!(warning.contains("failed 9 of 9 requests"), "{warning}");
 }

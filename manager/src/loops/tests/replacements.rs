@@ -4,8 +4,8 @@ use super::scripts::step;
 use super::world::World;
 use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
 use shoal_model::service::{UpdateState, UpdateStatus};
-use shoal_model::store::command::StoreAction;
-use shoal_model::{NodeId, TaskState, Timestamp};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use std::collections::BTreeMap;
 
 pub(super) fn play(world: &mut World, lines: &str) {
@@ -349,4 +349,70 @@ fn a_drain_keeps_to_the_parallelism_while_a_rollback_is_paused() {
     });
     play(&mut world, "drain a, = web.1@b/2 web.2@a web.2@b:ready/2 web.3@a web.3@b:ready/2");
     play(&mut world, "wait 20, = web.1@b/2 web.2@b/2 web.3@b/2");
+}
+
+#[test]
+fn an_update_fails_once_more_slots_have_failed_than_it_tolerates() {
+    check(
+        "node a, service web 4 tolerate=250 monitor=2
+         release web run=crash, wait 60, state web paused, = web.1@-/2 web.2@-/2 web.3@a web.4@a",
+    );
+}
+
+#[test]
+fn prepared_successors_start_one_at_a_time_after_the_parallelism_was_lowered() {
+    let mut world = World::new();
+    play(&mut world, "node a, service web 3 start-first parallel=3 monitor=2");
+    play(&mut world, "cut a, release web run=new");
+    world.change_service("web", |service| service.spec.update.parallelism = 1);
+    play(&mut world, "heal a, containers 4");
+}
+
+#[test]
+fn a_drain_stops_tasks_that_do_not_serve_without_waiting_for_their_turn() {
+    check("node a, service web 2 start-first, starting web, node b, drain a, = web.1@b web.2@b");
+}
+
+#[test]
+fn a_drain_waits_briefly_for_the_only_other_node_to_reconnect() {
+    check(
+        "node a, service web 1 start-first, node b, cut b, wait 4
+         drain a, wait 3, containers 1, wait 3, containers 0",
+    );
+}
+
+#[test]
+fn a_slot_with_data_keeps_its_version_if_its_successor_was_only_prepared() {
+    check(
+        "node a, node b, service db 2 volume=data monitor=2
+         release db run=crash, wait 5, state db paused
+         drain b 0, active b, wait 5, versions db.2 1",
+    );
+}
+
+#[test]
+fn of_two_tasks_in_a_slot_the_one_that_may_have_started_is_kept() {
+    let mut world = World::new();
+    play(&mut world, "node a, cut a, service web 1, node b");
+    let first = world.live("web.1")[0].id;
+    let (task_id, node_id) = (TaskId::from_bits(u128::from(u64::MAX)), world.node("b"));
+    let pending = TaskStatus { state: TaskState::Pending, ..TaskStatus::default() };
+    let (desired, status) = (TaskState::Ready, pending.clone());
+    let second = Task {
+        id: task_id,
+        node_id: None,
+        desired,
+        status,
+        ..Task::clone(&world.live("web.1")[0])
+    };
+    world.apply(vec![StoreAction::Create(Object::Task(Box::new(second)))]);
+    let version = world.state.task(task_id).unwrap().meta.version;
+    let (new_volumes, endpoints) = (Vec::new(), Vec::new());
+    let status = Box::new(TaskStatus { state: TaskState::Ready, ..pending });
+    world.apply(vec![
+        StoreAction::Assign { task_id, version, node_id, new_volumes, endpoints },
+        StoreAction::SetTaskStatus { task_id, status },
+    ]);
+    world.settle();
+    assert_eq!(Vec::from_iter(world.live("web.1").iter().map(|task| task.id)), [first]);
 }

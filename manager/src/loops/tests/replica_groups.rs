@@ -9,6 +9,7 @@ use shoal_model::spec::replica_group::Membership;
 use shoal_model::stack::{Content, Item};
 use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeState, Task, TaskState, TaskStatus};
+use shoal_rules::data::replica_group::Members;
 use shoal_rules::orchestrator::group_waits;
 use shoal_rules::task::in_rotation;
 use std::collections::BTreeSet;
@@ -353,4 +354,41 @@ fn a_new_leader_stops_no_member_before_it_knows_which_nodes_are_alive() {
         play(world, "wait 2");
         assert_eq!(programs(world), "- - v2");
     });
+}
+
+#[test]
+fn a_service_that_waits_for_the_update_of_a_peer_does_not_miss_its_own_deadline() {
+    let mut world = World::new();
+    play(&mut world, &format!("{NODES}, {THREE}, wait 10"));
+    play(&mut world, "release db1 run=v2 deadline=0, starting db1, release db2 run=v2 deadline=30");
+    play(&mut world, "wait 60, state db2 updating, healthy db1, wait 6, state db2 updating");
+    play(&mut world, "wait 10, state db2 completed");
+}
+
+#[test]
+fn a_service_pauses_at_its_deadline_if_the_update_of_a_peer_cannot_reach_its_member() {
+    let mut world = World::new();
+    play(&mut world, &format!("{NODES}, {THREE}, wait 10, kill c, wait 10"));
+    play(&mut world, "release db3 run=v2 deadline=0, release db1 run=v2 deadline=30");
+    play(&mut world, "wait 60, state db3 updating, state db1 paused");
+}
+
+#[test]
+fn a_group_of_one_service_that_is_scaled_to_zero_lacks_no_member() {
+    let mut world = World::new();
+    play(&mut world, &format!("{NODES}, {ONE}, wait 10"));
+    world.change_service("db", |it| it.spec.replica_group = Membership::Declared("db".to_owned()));
+    let task = world.live("db.2").remove(0);
+    play(&mut world, "scale db 0, wait 10");
+    let service = world.service("db");
+    let members = Members::of(&world.state, &service, world.wall().into());
+    assert!(members.and_then(|members| members.blocker(&task, |_| false)).is_none());
+}
+
+#[test]
+fn a_member_that_never_gets_ready_fails_the_update_and_is_not_waited_for() {
+    let mut world = World::new();
+    play(&mut world, &format!("{NODES}, {ONE}, wait 10"));
+    release(&mut world, "run=unready deadline=30 rollback");
+    play(&mut world, "wait 60, state db rollback_completed");
 }

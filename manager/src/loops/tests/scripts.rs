@@ -1,6 +1,6 @@
 //! Behaviour of the loops as scripts: one step a line, `= …` compares the wanted tasks.
 
-use super::volume_steps::{copy_policy, mount, volume_step};
+use super::volume_steps::{bind, copy_policy, mount, volume_step};
 use super::world::{Host, World};
 use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
@@ -218,6 +218,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
         match option.split_once('=').unwrap_or((option, "")) {
             ("constraint", text) => spec.task.placement.constraints.push(text.to_owned()),
             ("volume", name) => spec.task.container.mounts.push(mount(name)),
+            ("bind", path) => spec.task.container.mounts.push(bind(path)),
             ("copies", count) => {
                 let names: Vec<_> = spec.task.named_volumes().map(str::to_owned).collect();
                 let policy =

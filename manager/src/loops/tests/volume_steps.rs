@@ -260,3 +260,8 @@ pub(super) fn mount(name: &str) -> Mount {
     let kind = MountKind::Volume { name: name.to_owned(), driver, options, labels, no_copy: false };
     Mount { options: Default::default(), kind, target: "/data".to_owned(), read_only: false }
 }
+
+pub(super) fn bind(source: &str) -> Mount {
+    let kind = MountKind::Bind { source: source.to_owned(), propagation: String::new() };
+    Mount { kind, ..mount("") }
+}

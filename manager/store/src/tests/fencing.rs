@@ -1,9 +1,9 @@
 //! Tests of abandoned tasks, and of the rule that only one task of a fenced slot may run.
 
-use super::fixture::{Log, create_task, desire, report, task};
+use super::fixture::{Log, create_task, desire, endpoint, report, task};
 use shoal_model::cluster::level;
 use shoal_model::spec::OnPartition;
-use shoal_model::store::command::StoreAction;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{NodeId, NodeState, NodeStatus, Task, TaskId, TaskState};
 
 const GIVE_UP: StoreAction = StoreAction::GiveUp { task_id: TaskId::from_bits(1) };
@@ -58,5 +58,27 @@ fn a_task_is_given_up_only_while_its_node_is_down_and_then_for_good() {
     let stored = log.task(1).clone();
     assert!(stored.is_given_up && stored.desired == TaskState::Shutdown);
     let revived = Box::new(Task { is_given_up: false, ..stored });
-    log.refused(vec![StoreAction::Update(shoal_model::store::command::Object::Task(revived))]);
+    log.refused(vec![StoreAction::Update(Object::Task(revived))]);
+}
+
+#[test]
+fn a_fenced_task_that_has_failed_blocks_its_slot_no_longer() {
+    let mut log = slot_at(level::V0_4);
+    log.ok(vec![report(1, TaskState::Failed), desire(2, TaskState::Running)]);
+}
+
+#[test]
+fn only_an_assignment_makes_a_task_assigned_and_it_can_be_updated_afterwards() {
+    let mut log = Log::with_nodes();
+    let mut assigned = task(1, 1);
+    assigned.status.state = TaskState::Assigned;
+    let addressed = Task { endpoints: vec![endpoint(1, "10.0.0.2")], ..task(1, 1) };
+    for new in [assigned, addressed] {
+        let rejection = log.refused(vec![create_task(new)]).to_string();
+        assert!(rejection.contains("a new task must be new or pending"), "{rejection}");
+    }
+    log.ok(vec![fenced(1, TaskState::Running)]);
+    log.ok(vec![log.assign(1, 1)]);
+    let stopped = Box::new(Task { desired: TaskState::Shutdown, ..log.task(1).clone() });
+    log.ok(vec![StoreAction::Update(Object::Task(stopped))]);
 }
