@@ -119,6 +119,8 @@ mod ci {
 
     #[test]
     fn random_runs_of_larger_clusters() {
-        check(vec![Job::Sample(0..300)]);
+        // The last two runs have found bugs in the observer.
+        let runs = [0..300, 90_006_093..90_006_094, 92_011_678..92_011_679];
+        check(runs.map(Job::Sample).into());
     }
 }

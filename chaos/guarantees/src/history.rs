@@ -95,8 +95,8 @@ pub(crate) struct ServiceHistory {
     /// The highest number of slots that have served a good version in rotation at the same time,
     /// capped at the desired number.
     pub(crate) peak_capacity: u64,
-    /// How many of the slots in `peak_capacity` were stopped to try a crashing version, and have
-    /// not recovered.
+    /// How many of the slots in `peak_capacity` were stopped to try a crashing version, or an
+    /// earlier bad version on a node that then failed, and have not recovered.
     pub(crate) tried_slots: u64,
     /// The slots of a replica group that were in rotation when the wanted version was requested.
     /// An update may replace all other members at once. `None` if the service is not a group.
@@ -259,6 +259,17 @@ impl History {
                 let ready = seen.processes.iter().filter(|it| it.is_in_rotation);
                 ready.map(|it| it.slot).collect()
             });
+            // An update does not wait for a slot whose node is down. If an earlier bad version has
+            // taken that slot, it had no good task before the node failed.
+            let is_pinned = previous.has_volume || previous.mode == Mode::Global;
+            if is_pinned
+                && service.has_run_bad_version
+                && !previous.starts_first()
+                && !seen.service.version.is_good()
+                && seen.nodes.iter().any(|it| it.is_declared_down)
+            {
+                service.tried_slots = service.tried_slots.max(previous.parallelism);
+            }
             service.has_version_served = false;
             service.is_version_untried =
                 service.untried_fallback == Some(seen.service.version.number);

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Runs a script on a service that wants version 1 on nodes 1 to 3, and compares the violations.
 ///
 /// Steps are separated by `;`, and each is followed by an observation. A task is named
-/// `SLOT.VERSION@NODE`. Version 8 crashes, and version 9 never gets ready.
+/// `SLOT.VERSION@NODE`. Version 8 crashes, and versions 7 and 9 never get ready.
 fn check(script: &str, expected: &[G]) {
     let limits = Limits { reaction: Duration::from_secs(1), replacement: Duration::from_secs(5) };
     let (mut monitor, mut seen) = (Monitor::new(limits), first_observation());
@@ -62,7 +62,7 @@ fn first_observation() -> Observation {
 const fn version(number: u64) -> Version {
     let behavior = match number {
         8 => Behavior::Crashes,
-        9 => Behavior::NeverReady,
+        7 | 9 => Behavior::NeverReady,
         _ => Behavior::Good,
     };
     Version { number, behavior }
@@ -250,6 +250,14 @@ fn an_update_is_complete_only_if_a_good_version_has_replaced_the_old_one() {
     check(&format!("{first}; update 2; serve 1.2@2; completed"), lie);
     check(&format!("{first}; update 8; serve 1.8@2; leave 1.1@1; completed"), lie);
     check(&format!("{first}; update 9; down 1; exit 1.1@1; update 1; completed"), lie);
+}
+
+#[test]
+fn a_slot_that_an_earlier_bad_update_has_taken_need_not_serve_after_a_failure() {
+    let both = "volume; replicas 2; serve 1.1@1; serve 2.1@2";
+    let next = "update 7; exit 2.1@2; start 2.7@2; heal 1; start 1.9@1; wait 17; wait 6";
+    check(&format!("{both}; update 9; stop 1.1@1; exit 1.1@1; start 1.9@1; down 1; {next}"), &[]);
+    check(&format!("{both}; down 1; exit 1.1@1; {next}"), &[G::FailoverRestoresCapacity]);
 }
 
 #[test]
