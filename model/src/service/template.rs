@@ -8,7 +8,10 @@
 //! filled in only once the task has a node. Any other text, and every file, is run as a Go
 //! template.
 
+mod any_node;
+
 pub use crate::service::go_template::TemplateFailure;
+pub use any_node::matches_on_any_node;
 
 use crate::primitives::id::ID_TEXT_LEN;
 use crate::secret::{SecretKind, TASK_FILES_BYTES_MAX};

@@ -4,7 +4,7 @@ use crate::task::defaults::{moved_port, route_ports};
 use crate::task::expansion::container_of;
 use shoal_model::service::history::Rollout;
 use shoal_model::service::{history, template};
-use shoal_model::{Service, Task, TaskSpec, TaskState};
+use shoal_model::{Service, ServiceSpec, Task, TaskSpec, TaskState};
 use shoal_store::State;
 
 /// The task runs the service's current spec: it was made from that version, or from an equal one
@@ -40,6 +40,37 @@ fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     }
 }
 
+/// Whether the task was created from the service's spec, whatever values its node had at the time.
+fn has_spec_on_any_node(service: &Service, task: &Task) -> bool {
+    let Ok(Some(made)) = template::remade(service, task, None) else { return false };
+    let container = task.spec.container.clone();
+    template::matches_on_any_node(&made, &container)
+        && *task.spec == TaskSpec { container, ..service.spec.task.clone() }
+}
+
+/// Returns the first of `candidates` from whose spec the task was created. An exact match is
+/// preferred. There is none if the spec has `.Node` placeholders, and the task's node has since
+/// been removed or renamed.
+fn origin<T: Copy>(
+    state: &State,
+    service: &Service,
+    task: &Task,
+    mut candidates: impl Iterator<Item = T> + Clone,
+    restored: impl Fn(T) -> ServiceSpec,
+) -> Option<T> {
+    let mut then = service.clone();
+    let exact = candidates.clone().find(|it| {
+        then.spec = restored(*it);
+        has_spec_of(state, &then, task)
+    });
+    exact.or_else(|| {
+        candidates.find(|it| {
+            then.spec = restored(*it);
+            has_spec_on_any_node(&then, task)
+        })
+    })
+}
+
 /// Returns a number that all tasks of one version share. The current version has the greatest
 /// number.
 pub(super) fn generation(state: &State, service: &Service, task: &Task) -> u64 {
@@ -67,10 +98,9 @@ pub(super) fn is_withdrawn(
     was_rolled_out: bool,
 ) -> bool {
     let Some(good) = service.history.last_completed() else { return false };
-    let mut then = service.clone();
-    let own = service.history.earlier.iter().rfind(|version| {
-        then.spec = history::restored(&version.spec, &service.spec);
-        has_spec_of(state, &then, task)
+    let versions = service.history.earlier.iter().rev();
+    let own = origin(state, service, task, versions, |version| {
+        history::restored(&version.spec, &service.spec)
     });
     own.is_some_and(|own| {
         own.rollout != Rollout::Completed
@@ -83,14 +113,16 @@ pub(super) fn is_withdrawn(
 /// secrets or networks were removed.
 pub(super) fn service_of(state: &State, service: &Service, task: &Task) -> Option<Service> {
     let kept = service.history.earlier.iter().rev().map(|version| &*version.spec);
-    let mut then =
-        Service { spec_version: task.spec_version, ports: task.ports.clone(), ..service.clone() };
-    let is_found = service.previous_spec.as_deref().into_iter().chain(kept).any(|spec| {
-        then.spec = history::restored(spec, &service.spec);
-        has_spec_of(state, &then, task)
-    });
+    let specs = service.previous_spec.as_deref().into_iter().chain(kept);
+    let restored = |spec: &ServiceSpec| history::restored(spec, &service.spec);
+    let then = Service {
+        spec: restored(origin(state, service, task, specs, restored)?),
+        spec_version: task.spec_version,
+        ports: task.ports.clone(),
+        ..service.clone()
+    };
     let overlays = then.spec.task.networks.iter().map(|it| it.network_id);
     let locals = then.spec.task.local_networks.iter().map(|it| it.network_id);
     let has_networks = overlays.chain(locals).all(|id| state.network(id).is_some());
-    (is_found && has_networks && state.missing_secret(&then.spec).is_none()).then_some(then)
+    (has_networks && state.missing_secret(&then.spec).is_none()).then_some(then)
 }

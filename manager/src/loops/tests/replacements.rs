@@ -5,7 +5,7 @@ use super::world::World;
 use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::store::command::{Object, StoreAction};
-use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use shoal_model::{Node, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use std::collections::BTreeMap;
 
 pub(super) fn play(world: &mut World, lines: &str) {
@@ -46,6 +46,25 @@ fn a_slot_that_the_update_has_not_reached_keeps_its_version() {
                  release web run=crash, wait 2, state web paused
                  {fault}, wait {wait}, versions web.2 1"
             ));
+        }
+    }
+}
+
+#[test]
+fn a_slot_keeps_a_version_that_names_a_node_which_was_removed_or_renamed() {
+    for (is_renamed, fault) in [(false, "remove b"), (true, "kill b"), (true, "drain b")] {
+        for options in ["", "start-first", "stop"] {
+            let mut world = World::new();
+            play(&mut world, &format!("node a, node b, service web 0 monitor=2 {options}"));
+            let env = vec!["A={{.Node.ID}}/{{.Node.Hostname}}".to_owned()];
+            world.change_service("web", |service| service.spec.task.container.env = env);
+            play(&mut world, "scale web 2, = web.1@a web.2@b");
+            play(&mut world, "node c, release web run=crash, wait 2, state web paused");
+            if is_renamed {
+                let rename = |node: &mut Node| node.description.as_mut().unwrap().hostname += "2";
+                world.change_node("b", rename);
+            }
+            play(&mut world, &format!("{fault}, wait 20, versions web.2 1"));
         }
     }
 }
