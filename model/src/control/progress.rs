@@ -22,7 +22,7 @@ pub struct ServiceProgress {
     /// Tasks that have a container.
     pub started: u64,
     /// The number of desired tasks in each state. A task that runs but is not ready counts as
-    /// starting.
+    /// starting. Unfinished tasks on lost nodes are left out, because their state is unknown.
     pub states: BTreeMap<TaskState, u64>,
     /// Why the last update was rolled back, once that rollback has ended.
     pub rolled_back: Option<String>,

@@ -5,7 +5,7 @@ use crate::orchestrator::group_waits;
 use crate::orchestrator::{LeaderMemory, Proofs, missed_port, plan_service};
 use crate::release_analysis::unconfirmed_failures;
 use crate::task::capacity;
-use crate::task::{broken_path, in_rotation};
+use crate::task::{broken_path, in_rotation, is_lost};
 use crate::{IdSource, Moment};
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::messages::netstate::STACK_LABEL;
@@ -37,7 +37,7 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         .filter(|task| !is_job || task.spec_version == service.spec_version)
         .collect();
     let mut states = BTreeMap::<TaskState, u64>::new();
-    for task in &wanted {
+    for task in wanted.iter().filter(|task| has_current_state(state, task)) {
         *states.entry(shown_state(task)).or_default() += 1;
     }
     let aim = if is_job { TaskState::Complete } else { TaskState::Running };
@@ -176,6 +176,12 @@ fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<St
     Some(format!(
         "the canary has failed ({why}): correct it with `shoal svc update --canary`, or use `shoal svc rollout abort {name}`"
     ))
+}
+
+/// Whether the stored state of `task` can be trusted. A task on a lost node keeps the state that
+/// the node last reported.
+fn has_current_state(state: &State, task: &Task) -> bool {
+    task.status.state.is_terminal() || task.node_id.is_none_or(|id| !is_lost(state, id))
 }
 
 fn shown_state(task: &Task) -> TaskState {

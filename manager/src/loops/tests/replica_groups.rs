@@ -11,6 +11,7 @@ use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeState, Task, TaskState, TaskStatus};
 use shoal_rules::data::replica_group::Members;
 use shoal_rules::orchestrator::group_waits;
+use shoal_rules::service::progress;
 use shoal_rules::task::in_rotation;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -391,4 +392,16 @@ fn a_member_that_never_gets_ready_fails_the_update_and_is_not_waited_for() {
     play(&mut world, &format!("{NODES}, {ONE}, wait 10"));
     release(&mut world, "run=unready deadline=30 rollback");
     play(&mut world, "wait 60, state db rollback_completed");
+}
+
+#[test]
+fn the_progress_does_not_count_a_member_whose_node_is_down() {
+    let mut world = World::new();
+    let shown = |world: &World| {
+        progress::of(&world.state, &world.service("db"), world.wall().into()).to_string()
+    };
+    play(&mut world, &format!("{NODES}, {ONE}, wait 10, kill c, wait 10"));
+    assert_eq!(shown(&world), "2 out of 3 tasks  [2 running]");
+    play(&mut world, "heal c, wait 10");
+    assert_eq!(shown(&world), "3 out of 3 tasks  [3 running]");
 }
