@@ -49,8 +49,8 @@ fn has_spec_on_any_node(service: &Service, task: &Task) -> bool {
 }
 
 /// Returns the first of `candidates` from whose spec the task was created. An exact match is
-/// preferred. There is none if the spec has `.Node` placeholders, and the task's node has since
-/// been removed or renamed.
+/// preferred. Failing that, `.Node` placeholders may have any value, because the task's node may
+/// have been removed or renamed since.
 fn origin<T: Copy>(
     state: &State,
     service: &Service,
