@@ -3,7 +3,7 @@
 //! A single write to the service marks a scheduled time as handled and starts its run. The store
 //! rejects that write if the service has changed, so two leaders can't both start the same run.
 
-use super::desired::stop;
+use super::desired::{stop, stop_unless_changed};
 use super::inputs::{Inputs, NodePresence, is_live, is_wanted};
 use super::new_task::TaskFactory;
 use crate::orchestrator::rollback;
@@ -36,13 +36,16 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
             && factory.would_differ(task)
     };
     // The tasks of earlier runs stay as history, for their logs.
-    let is_over = |task: &Task| match is_running {
-        true if task.spec_version < inputs.service.spec_version => is_wanted(task),
-        true => waits_outdated(task) || retries_outdated(task),
-        false => is_live(task),
+    let end = |task: &Task| match is_running {
+        true if task.spec_version < inputs.service.spec_version => {
+            is_wanted(task).then(|| stop(inputs, task))
+        }
+        // If the task is assigned or completes before the stop is stored, its replacement would do
+        // the run's work a second time.
+        true => (waits_outdated(task) || retries_outdated(task)).then(|| stop_unless_changed(task)),
+        false => is_live(task).then(|| stop(inputs, task)),
     };
-    let ends = tasks(inputs).filter(|task| is_over(task)).map(|task| stop(inputs, task));
-    pass.actions.extend(ends);
+    pass.actions.extend(tasks(inputs).filter_map(end));
     if is_running && pass.actions.is_empty() && !awaits_earlier_run(inputs, &mut pass) {
         pass = fill();
         if let Some(outcome) = outcome(inputs, &mut pass) {

@@ -111,3 +111,18 @@ fn a_run_that_finds_no_node_gets_the_corrected_spec() {
         assert_eq!(world.running().count(), running);
     }
 }
+
+#[test]
+fn a_change_of_the_job_does_not_replace_a_task_that_is_being_assigned() {
+    let mut world = World::new();
+    for line in ["service work 1 job=1 every=10", "wait 10"] {
+        step(&mut world, line);
+        world.settle();
+    }
+    let pending = world.state.tasks().next().unwrap().id;
+    world.add_node("a", &[]);
+    world.change_service("work", |service| service.spec.task.container.image = "new".to_owned());
+    world.schedule_before_orchestrating();
+    world.settle();
+    assert_eq!(Vec::from_iter(world.running().map(|task| task.id)), [pending]);
+}

@@ -246,6 +246,21 @@ impl World {
         panic!("the loops do not come to rest: {}", self.show());
     }
 
+    /// Lets the orchestrator and the scheduler decide on the same state, and stores the scheduler's
+    /// decision first. The store may then reject the orchestrator's.
+    pub(super) fn schedule_before_orchestrating(&mut self) {
+        let (wall, elapsed) = (self.wall(), self.now - self.led_since);
+        let moment = Moment::read(&mut self.clock, wall, elapsed);
+        let actions = self.orchestrator.plan(&self.state, moment, &self.ids).actions;
+        let plan = self.scheduler.plan(&self.state, moment, &self.ids);
+        self.apply(plan.actions);
+        let late = Command { time: wall, author: None, actions };
+        let (outcome, _) = self.state.clone().apply(self.state.version().0 + 1, &late);
+        if matches!(outcome, Outcome::Applied { .. }) {
+            self.propose(late.actions);
+        }
+    }
+
     fn propose(&mut self, actions: Vec<StoreAction>) {
         if !actions.is_empty() {
             self.apply(actions);
