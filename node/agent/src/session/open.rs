@@ -21,8 +21,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 const SILENT_PERIODS_MAX: u32 = 3;
 
 /// The number of round-trip times added to the `SILENT_PERIODS_MAX` timeout. The addition is capped
-/// at one heartbeat period. It allows for distant nodes, where each lost packet costs at least one
-/// round trip.
+/// at one heartbeat period. It allows for congested links, and for distant nodes, where each lost
+/// packet costs at least one round trip.
 const SILENT_ROUND_TRIPS_MAX: u32 = 2;
 
 /// If this many bytes arrive in one heartbeat period, the heartbeat responses are assumed to be
@@ -79,8 +79,7 @@ pub(super) struct Open {
     /// Until when a long message from this node may still be in transit, delaying the heartbeats
     /// queued behind it.
     pub(super) sending_until: Instant,
-    /// The shortest time in which a heartbeat of this session was answered. `None` until the first
-    /// answer.
+    /// How long the latest answered heartbeat of this session took. `None` until the first answer.
     round_trip: Option<Duration>,
     /// The batch of statuses in flight. Only one is sent at a time, so that new statuses accumulate
     /// in the meantime.
@@ -198,8 +197,7 @@ impl Open {
             lease.renew(asked.boottime_ns, self.fence_timeout);
             let late_at = asked.at + self.heartbeat_period * PERIODS_BEFORE_PROLONGING;
             self.prolongation.next_at = self.prolongation.next_at.max(late_at);
-            let taken = asked.at.elapsed();
-            self.round_trip = Some(self.round_trip.map_or(taken, |shortest| shortest.min(taken)));
+            self.round_trip = Some(asked.at.elapsed());
         }
         self.asked.retain(|asked| asked.sequence > sequence);
     }

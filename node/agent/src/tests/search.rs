@@ -75,6 +75,22 @@ async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_longer_once_its_link_has_become_congested() {
+    let mut fixture = Fixture::new().await;
+    let mut leader = fixture.session(Vec::new()).await;
+    let mut start = Instant::now();
+    for round_trip_ms in [0, 900] {
+        let sequence = next_heartbeat(&mut leader).await;
+        start = Instant::now();
+        tokio::time::sleep(Duration::from_millis(round_trip_ms)).await;
+        leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
+    }
+    while let Ok(Some(_)) = leader.stream.recv::<NodeMessage>().await {}
+    // The first heartbeat without a response is sent within one period of `start`.
+    assert!(start.elapsed() > Duration::from_secs(2), "{:?}", start.elapsed());
+}
+
 /// Sets up the leader of a two-manager cluster whose heartbeat period is 8 s. On return, the leader
 /// has answered one heartbeat.
 async fn leader_of_a_large_cluster(fixture: &mut Fixture) -> Manager {
