@@ -50,7 +50,9 @@ is $'m2\nm3' shoal node ls --format '{{.Hostname}}'
 answers 2
 
 refuses 'the quorum would be lost' shoal machine reboot m2
-refuses 'it is the last node' shoal machine rm --purge m3 m2
+refuses "all of the cluster's nodes" shoal machine rm --purge m3 m2
+shoal machine rm --purge m3
+refuses 'it is the last node' shoal machine rm --purge m2
 says 'will be UNAVAILABLE until the machine is back' shoal machine reboot m2
 shoal machine rm --purge --force m2
 for number in 2 3; do

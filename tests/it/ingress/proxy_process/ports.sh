@@ -9,7 +9,7 @@ shop
 soon says 'routes need port 80, which is in use by the container `old`' shoal route ls
 says '^shoal_proxy_failing 1' metrics
 docker rm -f old
-soon says "routes need port 443, which the process .python3. (pid $python) has" shoal route ls
+soon says "routes need port 443, which is in use by the process .python3. (pid $python)" shoal route ls
 curl -fso /dev/null http://127.0.0.1:443/
 shoal svc rm shop
 soon says '^shoal_proxy_failing 0' metrics
