@@ -8,7 +8,16 @@ set -eE
 exec 8>&1 9<&0 >/dev/null </dev/null
 trap 'echo "${BASH_SOURCE##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
 # shellcheck disable=SC2154 # The trap assigns it.
-trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || docker service ps --no-trunc $(docker service ls -q) >&2; exit $failed' EXIT
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || describe_services >&2; exit $failed' EXIT
+# Prints all tasks, and the last output of each service that lacks a replica.
+describe_services() {
+    local name
+    # shellcheck disable=SC2046 # Each id is one argument.
+    docker service ps --no-trunc $(docker service ls -q)
+    for name in $(docker service ls --format '{{.Name}} {{.Replicas}}' | awk -F '[ /]' '$2 < $3 { print $1 }'); do
+        timeout 5 "$DOCKER" service logs --timestamps --tail 40 "$name" 8>&- 9<&-
+    done
+}
 export DOCKER_CONFIG=$PWD/docker-config LC_ALL=C
 nodes='manager1 manager2 manager3 worker1 worker2'
 
