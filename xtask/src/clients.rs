@@ -10,11 +10,11 @@ use std::process::Command;
 /// For each client: the environment variable that gives the tests its path, its Go module, and the
 /// package of its command.
 const PROGRAMS: [(&str, &str, &str); 5] = [
-    ("SHOAL_DOCKER", "github.com/docker/cli@v29.5.2+incompatible", "./cmd/docker"),
-    ("SHOAL_BUILDX", "github.com/docker/buildx@v0.34.1", "./cmd/buildx"),
-    ("SHOAL_COMPOSE", "github.com/docker/compose/v5@v5.5.1", "./cmd"),
-    ("SHOAL_BUILDKITD", "github.com/moby/buildkit@v0.32.2", "./cmd/buildkitd"),
-    ("SHOAL_BUILDCTL", "github.com/moby/buildkit@v0.32.2", "./cmd/buildctl"),
+    ("SHOAL_DOCKER", "github.com/docker/cli@v29.10.2+incompatible", "./cmd/docker"),
+    ("SHOAL_BUILDX", "github.com/docker/buildx@v0.39.1", "./cmd/buildx"),
+    ("SHOAL_COMPOSE", "github.com/docker/compose/v5@v5.8.1", "./cmd"),
+    ("SHOAL_BUILDKITD", "github.com/moby/buildkit@v0.35.1", "./cmd/buildkitd"),
+    ("SHOAL_BUILDCTL", "github.com/moby/buildkit@v0.35.1", "./cmd/buildctl"),
 ];
 /// The first three of [`PROGRAMS`], as conda-forge has them: package, version and program. CI needs
 /// only these.
