@@ -147,6 +147,9 @@ pub(crate) struct ContainerFlags {
     /// Add a supplementary group
     #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) group_add: Vec<String>,
+    /// File mode creation mask of the container's processes, in octal, such as 077
+    #[arg(long, help_heading = heading::SECURITY)]
+    pub(crate) umask: Option<String>,
     /// Working directory in the container
     #[arg(short, long)]
     pub(crate) workdir: Option<String>,

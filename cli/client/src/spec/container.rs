@@ -140,6 +140,7 @@ fn host_config(flags: &ContainerFlags) -> Result<HostConfig> {
         sysctls: parse::pairs(&flags.sysctls),
         shm_size: resources::bytes("--shm-size", flags.shm_size.as_deref())?.unwrap_or(0),
         oom_score_adj: flags.oom_score_adj.unwrap_or(0),
+        umask: flags.umask.as_deref().map(umask).transpose()?,
         dns: flags.dns.clone(),
         dns_search: flags.dns_search.clone(),
         dns_options: flags.dns_option.clone(),
@@ -171,6 +172,11 @@ fn extra_host(text: &str) -> Result<String> {
         .split_once(['=', ':'])
         .ok_or_else(|| parse::invalid("--add-host", text, "expected HOST:IP"))?;
     Ok(format!("{host}:{}", ip.trim_matches(['[', ']'])))
+}
+
+fn umask(text: &str) -> Result<u32> {
+    u32::from_str_radix(text, 8)
+        .map_err(|_| parse::invalid("--umask", text, "expected an octal number, such as 077"))
 }
 
 fn tmpfs(texts: &[String]) -> BTreeMap<String, String> {

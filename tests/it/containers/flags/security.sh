@@ -41,4 +41,7 @@ daemon_defaults() {
         --security-opt no-new-privileges=false --security-opt seccomp=builtin
     post /containers/create?name=mask '{"Image":"busybox","Cmd":["sh","-c","umask"],"HostConfig":{"Umask":63}}'
     is 0077 shoal start -a mask
+    is 0027 shoal run --rm --umask 027 busybox sh -c umask
+    refused 'expected an octal number' shoal run --umask 8 busybox true
+    refused 'at most 0777' shoal run --umask 1000 busybox true
 }
