@@ -7,7 +7,7 @@
 use crate::commands::{cargo, output, root, run, target_dir, without_package};
 use crate::machine::{install, is_installed};
 use crate::tools;
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use std::env::consts::{ARCH, OS};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -165,13 +165,15 @@ fn has_library(target: Target) -> Result<bool> {
 fn rust_with_source(target: Target) -> Result<PathBuf> {
     let dir = root().canonicalize()?.join(format!("target/rust-{RUST_VERSION}"));
     if !dir.join("lib/rustlib/src").exists() {
+        let advice = format!("Rust lacks a target: run `rustup target add {}`", target.triple());
         if !is_installed("micromamba") {
-            bail!("Rust lacks a target: run `rustup target add {}`", target.triple());
+            bail!(advice);
         }
         let mut create = Command::new("micromamba");
         create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]);
         create.arg(&dir);
-        run(create.args(["rust", "rust-src"].map(|name| format!("{name}={RUST_VERSION}"))))?;
+        run(create.args(["rust", "rust-src"].map(|name| format!("{name}={RUST_VERSION}"))))
+            .context(advice)?;
     }
     Ok(dir.join("bin"))
 }
