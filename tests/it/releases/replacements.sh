@@ -3,9 +3,9 @@
 # shellcheck disable=SC2329 # The last line calls these functions.
 . "${BASH_SOURCE%/*}/../harness/story.sh"
 
-# The programs wait for the file /tmp/go, which `release NODE SERVICE` makes.
+# The programs wait for the file /tmp/go, which `release NODE SERVICE` makes. It detaches, because a job that ends kills its execs.
 awaits='until [ -e /tmp/go ]; do sleep 0.1; done'
-release() { on "$1" within "$2" touch /tmp/go; }
+release() { on "$1" docker exec --detach "$(on "$1" containers "$2")" touch /tmp/go; }
 runs_on() { is 1 lines on "$1" containers "$2"; }
 is_gone_from() { is 0 lines on "$1" containers "$2"; }
 pause_manager() { docker node update --availability pause manager1; }
@@ -84,7 +84,7 @@ late_crash() {
     soon is 2/1 replicas web
 
     host kill-daemon manager1
-    on worker1 docker exec "$(on worker1 containers web | grep -vx "$good")" touch /tmp/go
+    on worker1 docker exec --detach "$(on worker1 containers web | grep -vx "$good")" touch /tmp/go
     # The outage must outlast the monitor window, which a leader once counted as time served.
     sleep 9
     host start-daemon manager1
