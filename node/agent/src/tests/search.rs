@@ -61,34 +61,24 @@ async fn unanswered_heartbeats_end_the_session_and_statuses_are_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_far_node_waits_longer_before_it_ends_its_session() {
-    for (round_trip_ms, tenths) in [(0, 16), (150, 19), (300, 21), (900, 21)] {
+async fn only_a_far_or_congested_node_waits_longer_before_it_ends_its_session() {
+    // The first heartbeat without a response is sent 125 ms after a session's first heartbeat, or
+    // 500 ms after a later one.
+    let cases: [(&[u64], u128); 5] =
+        [(&[0], 16), (&[150], 19), (&[300], 21), (&[900], 21), (&[0, 900], 25)];
+    for (round_trips_ms, tenths) in cases {
         let mut fixture = Fixture::new().await;
         let mut leader = fixture.session(Vec::new()).await;
-        let sequence = next_heartbeat(&mut leader).await;
-        // The next heartbeat is sent 125 ms after this one, and is the first that gets no response.
-        let start = Instant::now();
-        tokio::time::sleep(Duration::from_millis(round_trip_ms)).await;
-        leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
+        let mut start = Instant::now();
+        for round_trip_ms in round_trips_ms {
+            let sequence = next_heartbeat(&mut leader).await;
+            start = Instant::now();
+            tokio::time::sleep(Duration::from_millis(*round_trip_ms)).await;
+            leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
+        }
         while let Ok(Some(_)) = leader.stream.recv::<NodeMessage>().await {}
-        assert_eq!(start.elapsed().as_millis() / 100, tenths, "at {round_trip_ms} ms");
+        assert_eq!(start.elapsed().as_millis() / 100, tenths, "at {round_trips_ms:?} ms");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_waits_longer_once_its_link_has_become_congested() {
-    let mut fixture = Fixture::new().await;
-    let mut leader = fixture.session(Vec::new()).await;
-    let mut start = Instant::now();
-    for round_trip_ms in [0, 900] {
-        let sequence = next_heartbeat(&mut leader).await;
-        start = Instant::now();
-        tokio::time::sleep(Duration::from_millis(round_trip_ms)).await;
-        leader.stream.send(&ManagerMessage::HeartbeatAck { sequence }).await.unwrap();
-    }
-    while let Ok(Some(_)) = leader.stream.recv::<NodeMessage>().await {}
-    // The first heartbeat without a response is sent within one period of `start`.
-    assert!(start.elapsed() > Duration::from_secs(2), "{:?}", start.elapsed());
 }
 
 /// Sets up the leader of a two-manager cluster whose heartbeat period is 8 s. On return, the leader
