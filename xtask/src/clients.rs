@@ -1,7 +1,7 @@
 //! Installs the current clients of the Engine API.
 
 use crate::commands::{root, run};
-use crate::tools;
+use crate::{nodejs, tools};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -39,9 +39,7 @@ pub(crate) fn install_everyday() -> Result<Variables> {
 /// refuses conda-forge's buildx.
 pub(crate) fn install_all() -> Result<Variables> {
     let variables = install(&PROGRAMS, &[], &PYTHON_PACKAGES)?;
-    run(Command::new("npm")
-        .args(["install", "--ignore-scripts", NODE_PACKAGE, "--prefix"])
-        .arg(dir()))?;
+    run(nodejs::npm()?.args(["install", "--ignore-scripts", NODE_PACKAGE, "--prefix"]).arg(dir()))?;
     Ok(variables)
 }
 

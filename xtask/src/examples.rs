@@ -2,15 +2,13 @@
 //! tests build them without a network.
 
 use crate::commands::{root, run};
-use crate::machine::install;
-use crate::tools;
+use crate::{nodejs, tools};
 use anyhow::{Context, Result};
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
 const PYTHON_VERSION: &str = "3.15.1";
-const NODEJS_VERSION: &str = "26.10.0";
 
 /// The directory in which conda-forge's Python is installed. Debian's is too old for Django.
 pub(crate) fn python() -> Result<PathBuf> {
@@ -34,7 +32,7 @@ pub(crate) fn django_packages() -> Result<PathBuf> {
 
 /// The directory in which conda-forge's Node.js is installed. Debian's is too old for Next.js.
 pub(crate) fn nodejs() -> Result<PathBuf> {
-    installation("nodejs", NODEJS_VERSION, "node")
+    installation("nodejs", tools::NODEJS_VERSION, "node")
 }
 
 /// Installs a package of conda-forge, and returns the directory that has `bin/PROGRAM`.
@@ -50,12 +48,11 @@ pub(crate) fn nextjs_packages() -> Result<PathBuf> {
     let dir = root().canonicalize()?.join("target/nextjs-packages");
     let downloaded = dir.join("downloaded.json");
     if fs::read(&downloaded).ok() != Some(fs::read(source.join("package-lock.json"))?) {
-        install(&[("nodejs", "node"), ("npm", "npm")])?;
         fs::create_dir_all(&dir)?;
         for file in ["package.json", "package-lock.json"] {
             fs::copy(source.join(file), dir.join(file))?;
         }
-        let mut npm = Command::new("npm");
+        let mut npm = nodejs::npm()?;
         npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--cache", "cache"]);
         run(npm.current_dir(&dir))?;
         fs::remove_dir_all(dir.join("node_modules"))?;

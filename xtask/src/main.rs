@@ -13,6 +13,7 @@ mod fuzz;
 mod installers;
 mod machine;
 mod mutants;
+mod nodejs;
 mod package;
 mod providers;
 mod proxy;
@@ -213,8 +214,7 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("python3-etcd", "/usr/share/doc/python3-etcd"),
     ("etcd-client", "etcdctl"),
 ];
-/// The Debian packages that are needed to install the libraries of `clients`.
-const CLIENT_PACKAGES: &[(&str, &str)] = &[VIRTUALENV_PACKAGE, ("npm", "npm")];
+/// The Debian package that is needed to install the Python libraries of the client tests.
 const VIRTUALENV_PACKAGE: (&str, &str) = ("virtualenv", "virtualenv");
 /// Docker's client. One test script needs Debian's, even if another one is first in `PATH`.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
@@ -443,7 +443,7 @@ fn long(filters: &[&str]) -> Result<()> {
 
 fn clients(filters: &[&str]) -> Result<()> {
     require_root()?;
-    install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
+    install_packages(&[LONG_PACKAGES, &[VIRTUALENV_PACKAGE]].concat())?;
     let installed = clients::install_all()?;
     let words = if filters.is_empty() { &["::scenes::", "docker::root_"] } else { filters };
     let (suite, tests) = (Suite::build()?, Tests::named(words));

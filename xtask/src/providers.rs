@@ -2,6 +2,7 @@
 
 use crate::commands::{root, run};
 use crate::machine::install;
+use crate::nodejs;
 use anyhow::Result;
 use std::fs;
 use std::path::PathBuf;
@@ -18,12 +19,11 @@ pub(crate) fn oidc_provider() -> Result<PathBuf> {
     let dir = root().canonicalize()?.join("target/oidc-provider");
     let installed = dir.join("installed.json");
     if fs::read(&installed).ok() != Some(fs::read(source.join(LOCK_FILE))?) {
-        install(&[("nodejs", "node"), ("npm", "npm")])?;
         fs::create_dir_all(&dir)?;
         for file in ["package.json", LOCK_FILE] {
             fs::copy(source.join(file), dir.join(file))?;
         }
-        let mut npm = Command::new("npm");
+        let mut npm = nodejs::npm()?;
         run(npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&dir))?;
         fs::copy(source.join(LOCK_FILE), installed)?;
     }

@@ -4,7 +4,7 @@
 //! many tests run at a time, and for how long.
 
 use crate::commands::{cargo, output, root, run, target_dir, without_package};
-use crate::{tools, web};
+use crate::{nodejs, tools, web};
 use anyhow::Result;
 use std::path::PathBuf;
 use std::process::Command;
@@ -85,6 +85,7 @@ impl Suite {
     /// whole workspace: another selection of packages has other features, and would compile the
     /// dependencies again.
     pub(crate) fn build() -> Result<Self> {
+        nodejs::install()?;
         web::build_if_stale()?;
         let mut build = cargo(&["build", "--workspace", "--bins", "--tests"]);
         run(build.args(["--example", "shim", "--example", "netd", "--example", "serve"]))?;

@@ -7,6 +7,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The version of Node.js that is installed. `web/package.json` requires its major version.
+pub(crate) const NODEJS_VERSION: &str = "26.10.0";
+
 /// The path of a program that is written in Rust. It is compiled only if conda-forge's build can't
 /// be had.
 pub(crate) fn rust_program(name: &str, version: &str) -> Result<PathBuf> {
@@ -91,11 +94,22 @@ fn from_go(name: &str, package: &str) -> Result<PathBuf> {
 
 /// A value for `PATH` with which the tests find these programs first.
 pub(crate) fn path_with(programs: &[PathBuf]) -> Result<OsString> {
-    let programs = [programs, python_behind_shim().as_slice()].concat();
+    let programs =
+        [programs, installed_node().as_slice(), python_behind_shim().as_slice()].concat();
     let dirs = programs.iter().filter_map(|program| program.parent()).filter(|dir| dir.is_dir());
     let usual = std::env::var_os("PATH").unwrap_or_default();
     let all = dirs.map(Path::to_owned).chain(std::env::split_paths(&usual));
     Ok(std::env::join_paths(all)?)
+}
+
+/// The directory that has `node`, if the machine's own Node.js is too old.
+pub(crate) fn node_directory() -> Result<PathBuf> {
+    Ok(root().canonicalize()?.join(format!("target/node-{NODEJS_VERSION}")))
+}
+
+/// The path of `node` in [`node_directory`], if it is installed there.
+pub(crate) fn installed_node() -> Option<PathBuf> {
+    Some(node_directory().ok()?.join("node")).filter(|program| program.exists())
 }
 
 /// The real `python3`, if pyenv or its like hides it behind a script. Such a script takes ten times

@@ -3,16 +3,15 @@
 
 use crate::commands::{cargo, example, output, root, run, sealed};
 use crate::machine::{install, is_installed, require_root};
+use crate::{nodejs, tools};
 use anyhow::Result;
 use std::process::Command;
 
-const TOOLS: &[(&str, &str)] = &[("nodejs", "node"), ("npm", "npm")];
 const BUILT: &str = "web/dist/index.html.gz";
 
 /// Installs the libraries of the lock file, without running any script of theirs, and builds
 /// `web/dist`.
 pub(crate) fn build() -> Result<()> {
-    install(TOOLS)?;
     npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
     npm(&["run", "build"])
 }
@@ -20,7 +19,7 @@ pub(crate) fn build() -> Result<()> {
 /// Builds the dashboard if it can, for a user's first build, which must not depend on Node.js.
 /// Returns whether there is a page to embed.
 pub(crate) fn build_if_possible() -> bool {
-    if !TOOLS.iter().all(|(_, program)| is_installed(program)) {
+    if !nodejs::PACKAGES.iter().all(|(_, program)| is_installed(program)) {
         println!("The dashboard is not built, because that needs Node.js and npm.");
     } else if let Err(error) = build_if_stale() {
         println!("WARNING: continuing without building the dashboard: {error:#}");
@@ -63,6 +62,7 @@ pub(crate) fn bench() -> Result<()> {
         ("chromium-headless-shell", "chromium-headless-shell"),
         ("busybox-static", "busybox"),
     ])?;
+    nodejs::install()?;
     build_if_stale()?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
@@ -71,13 +71,18 @@ pub(crate) fn bench() -> Result<()> {
 
 /// Checks the page's types against the OpenAPI document, and its format.
 pub(crate) fn check() -> Result<()> {
+    nodejs::install()?;
     build_if_stale()?;
     // npm is cut off from the network only on Linux, because other systems have no network
     // namespaces.
     let mut npm = if cfg!(target_os = "linux") { sealed("npm") } else { Command::new("npm") };
-    run(npm.args(["run", "check"]).current_dir(root().join("web")))
+    run_in_web(npm.args(["run", "check"]))
 }
 
 fn npm(args: &[&str]) -> Result<()> {
-    run(Command::new("npm").args(args).current_dir(root().join("web")))
+    run_in_web(nodejs::npm()?.args(args))
+}
+
+fn run_in_web(npm: &mut Command) -> Result<()> {
+    run(npm.env("PATH", tools::path_with(&[])?).current_dir(root().join("web")))
 }
