@@ -51,6 +51,9 @@ pub fn change(
         let others: Vec<_> = others.flat_map(|other| &other.allowed).chain(&allowed).collect();
         refuse_nested_bind(&entry, others.iter().copied())?;
         refuse_readable_keys(state, &entry, &others)?;
+        if !stored.is_some_and(|stored| stored.allowed.contains(&entry)) {
+            refuse_short_name(state, stacks, &entry)?;
+        }
         warnings.extend(warning(state, stacks, &entry));
         warnings.extend(known_keys_warning(state, &entry));
         allowed.insert(entry);
@@ -141,6 +144,21 @@ fn refuse_readable_keys(
     Err(Failure::precondition(format!(
         "`--backup-secret {name}`: {why}; store the keys in a secret outside of all stacks with \
          `shoal secret create NAME FILE`, and use that secret instead"
+    )))
+}
+
+/// Rejects the name that a secret has in its stack's Compose file. An exception matches only the
+/// full name, so that entry would have no effect.
+fn refuse_short_name(state: &State, stacks: &StackPattern, entry: &Allowed) -> Result<(), Failure> {
+    let Allowed::Secret(name) = entry else { return Ok(()) };
+    let exists = |name: &str| state.secret_by_name(SecretKind::Secret, name).is_some();
+    let full_name = format!("{stacks}_{name}");
+    if exists(name) || !exists(&full_name) {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!(
+        "`{entry}`: there is no such secret; use `--secret {full_name}` for the secret of stack \
+         `{stacks}`, or create `{name}` first"
     )))
 }
 
@@ -250,9 +268,10 @@ fn warning(state: &State, stacks: &StackPattern, entry: &Allowed) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::Timestamp;
-    use shoal_model::cluster::level;
+    use shoal_model::cluster::{Redacted, level};
+    use shoal_model::secret::{OnChange, Revision, SecretSpec};
     use shoal_model::store::command::{Command, Outcome};
+    use shoal_model::{SecretId, Timestamp};
 
     fn bind(path: &str, read_only: bool) -> Allowed {
         Allowed::Bind { path: path.to_owned(), read_only }
@@ -295,6 +314,42 @@ mod tests {
         run(&mut state, "pr-*", &[], &read);
         assert_eq!(run(&mut state, "shop", &lent, &[]), "");
         assert!(run(&mut state, "pr-*", &read, &[]).contains("can erase"));
+    }
+
+    #[test]
+    fn a_secret_of_the_stack_is_allowed_by_its_full_name() {
+        let create = |state: &mut State, name: &str| {
+            let secret = Secret {
+                id: SecretId::from_bits(state.version().0.into()),
+                meta: Meta::default(),
+                spec: SecretSpec {
+                    kind: SecretKind::Secret,
+                    name: name.to_owned(),
+                    labels: Default::default(),
+                    templated: false,
+                    on_change: OnChange::Restart,
+                },
+                newest: Revision { number: 1, data: Redacted(b"key".to_vec()) },
+                older: Vec::new(),
+                stack: Default::default(),
+                is_backup_key: false,
+            };
+            apply(state, vec![StoreAction::Create(Object::Secret(Box::new(secret)))]);
+        };
+        let allow = |state: &mut State, stacks: &str, name: &str| {
+            run(state, stacks, &[Allowed::Secret(name.to_owned())], &[])
+        };
+        let mut state = new_state();
+        assert!(allow(&mut state, "shop", "later").contains("can now read"));
+        for name in ["shop_backup", "shop_later"] {
+            create(&mut state, name);
+        }
+        assert!(allow(&mut state, "shop", "backup").contains("use `--secret shop_backup`"));
+        for (stacks, name) in [("shop", "shop_backup"), ("shop", "later"), ("bank", "backup")] {
+            assert!(allow(&mut state, stacks, name).contains("can now read"), "{stacks} {name}");
+        }
+        create(&mut state, "backup");
+        assert!(allow(&mut state, "shop", "backup").contains("can now read"));
     }
 
     #[test]
