@@ -126,8 +126,8 @@ fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> O
     let route = state.routes_of(stored.id).next()?;
     (spec.routes.is_empty() && !spec.has_traefik_labels()).then(|| {
         format!(
-            "`{}` loses its last route `{}`. If that is not intended, set the label \
-             `shoal.routes`: Docker's client ignores `x-routes`",
+            "`{}` loses its last route `{}`. If that is not intended, add the route again. \
+             Docker's client ignores `x-routes`, and needs the label `shoal.routes`",
             spec.name, route.spec.key
         )
     })
@@ -156,8 +156,8 @@ fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<St
     let lost = Vec::from_iter(&variables(before) - &variables(spec));
     (!lost.is_empty()).then(|| {
         format!(
-            "`{}` no longer gets {} from a secret. If that is not intended, set the label \
-             `shoal.secret-env`: Docker's client ignores `x-secret-env`",
+            "`{}` no longer gets {} from a secret. If that is not intended, add the secret again. \
+             Docker's client ignores `x-secret-env`, and needs the label `shoal.secret-env`",
             spec.name,
             lost.join(", ")
         )
