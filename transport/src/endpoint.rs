@@ -593,7 +593,8 @@ impl Connector for Endpoint {
                 .pool
                 .link(addr, &identity, silence_max, || {
                     dialled = true;
-                    self.dial(addr, &identity)
+                    let (endpoint, identity) = (self.clone(), identity.clone());
+                    async move { endpoint.dial(addr, &identity).await }
                 })
                 .await?;
             if !expect.admits(&link.peer) {

@@ -81,7 +81,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for InUse<T> {
 #[derive(Debug, Default)]
 struct Slot {
     /// Held while dialling.
-    dial: tokio::sync::Mutex<()>,
+    dial: Arc<tokio::sync::Mutex<()>>,
     state: Mutex<SlotState>,
 }
 
@@ -108,6 +108,10 @@ impl Pool {
     /// has received nothing for `silence_max`, it is kept only for its existing streams, and a new
     /// one is dialled. The reason is that a peer that was cut off may be back long before the old
     /// connection's retransmission timer fires again.
+    ///
+    /// A dial continues if its caller is cancelled, so `dial` needs its own timeout. Otherwise
+    /// callers that give up sooner than a handshake takes would never connect, and their repeated
+    /// handshakes would congest a slow link further.
     pub(crate) async fn link<F>(
         &self,
         addr: SocketAddr,
@@ -116,14 +120,14 @@ impl Pool {
         dial: impl FnOnce() -> F,
     ) -> Result<Link, TransportError>
     where
-        F: Future<Output = Result<Link, TransportError>>,
+        F: Future<Output = Result<Link, TransportError>> + Send + 'static,
     {
         let slot = self.slot(addr);
         if let Some(link) = slot.live(identity, silence_max) {
             return Ok(link);
         }
         let asked_at = Instant::now();
-        let _dialling = slot.dial.lock().await;
+        let dialling = Arc::clone(&slot.dial).lock_owned().await;
         if let Some(link) = slot.live(identity, silence_max) {
             return Ok(link);
         }
@@ -132,24 +136,15 @@ impl Pool {
         {
             return Err(err.clone());
         }
-        let result = dial().await;
-        let mut state = slot.state.lock();
-        state.last_received = None;
-        match &result {
-            Ok(link) => {
-                state.link = Some(link.clone());
-                state.failure = None;
-                if let Some(unused_max) = link.unused_max {
-                    let (slot, users) = (Arc::downgrade(&slot), Arc::downgrade(&link.users));
-                    shoal_spawn::spawn(close_when_unused(slot, users, unused_max));
-                }
-            }
-            Err(err) => {
-                state.link = None;
-                state.failure = Some((Instant::now(), err.clone()));
-            }
-        }
-        result
+        let dial = dial();
+        let dialled = shoal_spawn::spawn(async move {
+            let _dialling = dialling;
+            let result = dial.await;
+            slot.record(&result);
+            result
+        });
+        let stopped = |err| TransportError::Io { addr, err: Arc::new(io::Error::other(err)) };
+        dialled.await.map_err(stopped)?
     }
 
     /// Drops a connection that turned out to be dead.
@@ -199,6 +194,26 @@ async fn close_when_unused(slot: Weak<Slot>, users: Weak<()>, unused_max: Durati
 }
 
 impl Slot {
+    /// Stores the result of a dial for later callers.
+    fn record(self: &Arc<Self>, result: &Result<Link, TransportError>) {
+        let mut state = self.state.lock();
+        state.last_received = None;
+        match result {
+            Ok(link) => {
+                state.link = Some(link.clone());
+                state.failure = None;
+                if let Some(unused_max) = link.unused_max {
+                    let (slot, users) = (Arc::downgrade(self), Arc::downgrade(&link.users));
+                    shoal_spawn::spawn(close_when_unused(slot, users, unused_max));
+                }
+            }
+            Err(err) => {
+                state.link = None;
+                state.failure = Some((Instant::now(), err.clone()));
+            }
+        }
+    }
+
     fn is_alive(&self) -> bool {
         self.state.lock().link.as_ref().is_some_and(|link| link.connection.close_reason().is_none())
     }

@@ -248,6 +248,21 @@ async fn a_far_peer_is_reached_although_its_handshake_outlasts_the_dial_timeout(
     assert!(started.elapsed() > dial_timeout);
 }
 
+#[tokio::test]
+async fn a_handshake_continues_after_its_caller_has_given_up() {
+    let manager = Manager::start();
+    let delay = Duration::from_millis(100);
+    let far = relay(manager.addr, delay).await;
+    let handle = IdentityHandle::new(Some(manager.cluster.identity(20, NodeRole::Worker)));
+    let caller = Endpoint::bind(loopback(), handle, EndpointOptions::outgoing()).unwrap();
+    let impatient = async {
+        // Each attempt lasts half a round trip.
+        let open = || caller.open(far, Expect::AnyManager, Method::Control);
+        while !matches!(tokio::time::timeout(delay, open()).await, Ok(Ok(_))) {}
+    };
+    tokio::time::timeout(DEADLINE, impatient).await.expect("no handshake has completed");
+}
+
 /// Returns an address that leads to `target` for one caller, with this delay in each direction.
 async fn relay(target: SocketAddr, delay: Duration) -> SocketAddr {
     let socket = Arc::new(tokio::net::UdpSocket::bind(loopback()).await.unwrap());
