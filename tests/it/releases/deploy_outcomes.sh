@@ -125,6 +125,7 @@ END
     write "$first" 'rm /state/broken' '"8099:80"'
     refused 'another program uses that port' shoal deploy
     got_has 'What runs now'
+    got_has 'Next: deploy again'
     refused 'another program uses that port' shoal deploy
 }
 

@@ -4,6 +4,7 @@
 use super::release;
 use crate::commands::explain::harmless;
 use shoal_wire::docker::service::Service;
+use shoal_wire::v1::progress::{Phase, Progress};
 use shoal_wire::v1::stack::{
     DeploymentState, RunningVersion, ServiceStatus, StackStatus, StackVersion, Stage,
 };
@@ -128,7 +129,7 @@ fn rows(status: &StackStatus) -> String {
 fn next_steps(stack: &str, status: &StackStatus) -> String {
     // Prefer a failed service that started its new version, because only such a service has logs of
     // that version.
-    let failed = status.services.iter().filter(|service| service.stage == Stage::Failed);
+    let failed = status.services.iter().filter(|service| has_failed_tasks(service));
     let first_failed = failed.min_by_key(|it| runs(it) == Some(RunningVersion::Previous));
     let first_failed =
         first_failed.filter(|_| !is_rolled_back(status)).map(|service| &service.name);
@@ -153,6 +154,17 @@ fn next_steps(stack: &str, status: &StackStatus) -> String {
         );
     }
     text
+}
+
+/// Whether the service has failed because of its tasks. Their logs don't explain other failures,
+/// such as a published port that another program uses.
+fn has_failed_tasks(service: &ServiceStatus) -> bool {
+    let is_faulty = |progress: &Progress| {
+        progress.phase != Phase::Converged
+            || progress.rolled_back.is_some()
+            || progress.last_failure.as_ref().is_some_and(|failure| failure.recent)
+    };
+    service.stage == Stage::Failed && service.progress.as_ref().is_some_and(is_faulty)
 }
 
 /// Whether the service is left between two versions, or is down.
