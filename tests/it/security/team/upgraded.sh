@@ -22,7 +22,9 @@ after() {
     is shop_password as ci docker secret ls --format '{{.Name}}'
     is 'ingress shop_default' sorted as ci docker network ls --format '{{.Name}}'
     as ci docker service rm shop_web
-    refused 'not found' as ci docker service rm blog_web
+    refused blog_web as ci docker service rm blog_web
+    # Docker 20.10 replaces the daemon's message with its own.
+    got_has 'not found' || got_has 'No such service'
 }
 
 "$1"
