@@ -1,7 +1,6 @@
 //! The checks that CI runs. `cargo xtask model-check` has larger bounds.
 
 use crate::expectations::of_search;
-use crate::sample::Sample;
 use crate::{
     Bounds, Configuration, DifferenceKind, Finding, Job, counterexample, pairs, run, search,
 };
@@ -62,18 +61,8 @@ fn a_counterexample_has_the_commands_that_repeat_it() {
 #[test]
 fn every_listed_configuration_exists() {
     for name in shoal_guarantees::expected::all().iter().flat_map(|row| &row.configurations) {
-        let is_marker = matches!(name.as_str(), "simulation" | "sample");
-        assert!(is_marker || Configuration::named(name).is_some(), "{name}");
+        assert!(name == "simulation" || Configuration::named(name).is_some(), "{name}");
     }
-}
-
-/// An expected failure. When it is fixed, remove its row from `expected-counterexamples.txt`, and
-/// move the seed to `random_runs_of_larger_clusters`.
-#[test]
-fn a_slot_without_a_node_gets_a_bad_version_out_of_turn() {
-    let found = Sample::run(27_750).findings.into_iter().map(|(finding, _)| finding.guarantee);
-    assert_eq!(Vec::from_iter(found), [Guarantee::FailoverRestoresCapacity]);
-    check(vec![Job::Sample(27_750..27_751)]);
 }
 
 mod ci {
@@ -130,8 +119,8 @@ mod ci {
 
     #[test]
     fn random_runs_of_larger_clusters() {
-        // The last two runs have found bugs in the observer.
-        let runs = [0..300, 90_006_093..90_006_094, 92_011_678..92_011_679];
+        // Run 27750 has found a bug in the planner, and the last two runs bugs in the observer.
+        let runs = [0..300, 27_750..27_751, 90_006_093..90_006_094, 92_011_678..92_011_679];
         check(runs.map(Job::Sample).into());
     }
 }

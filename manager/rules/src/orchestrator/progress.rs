@@ -15,7 +15,7 @@ use shoal_model::spec::FailureAction;
 use shoal_model::task::proof::Proof;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
-use shoal_model::{Availability, Service, ServiceMode, Task, TaskState, Timestamp};
+use shoal_model::{Availability, NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
 use shoal_store::{State, check_fit, holds_node};
 use std::collections::BTreeSet;
 
@@ -339,26 +339,42 @@ impl<'a> Progress<'a> {
     /// because the scheduler's refusals can be stale and don't say which task uses the missing
     /// capacity.
     fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
-        let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
-        let tie = tie_of(self.state, new);
-        let fits = |id, without| {
-            check_fit(self.state, new, id, without).is_ok()
-                && (!new.needs_network() || in_mesh(id))
-                && tie.as_ref().is_none_or(|tie| tie.nodes.contains(&id))
+        let frees_capacity = if lacks_address(new) {
+            let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
+            let networks = self.state.networks_of(new);
+            networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
+        } else if preferred_node::cramped(self.state, new).is_some() {
+            true
+        } else if !self.is_unplaceable(new) {
+            return Stage::Preparing;
+        } else {
+            self.fits(new, old.node_id, Some(old))
         };
-        let frees_capacity =
-            if new.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address) {
-                let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
-                let networks = self.state.networks_of(new);
-                networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
-            } else if preferred_node::cramped(self.state, new).is_some() {
-                true
-            } else if self.state.nodes().any(|node| fits(node.id, None)) {
-                return Stage::Preparing;
-            } else {
-                old.node_id.is_some_and(|node_id| fits(node_id, Some(old)))
-            };
         if frees_capacity { Stage::Cramped } else { Stage::Blocked }
+    }
+
+    /// Whether the scheduler has found no node for the task, and there is still none. The task's
+    /// refusals alone don't show that: they remain until the scheduler's next pass, even if a node
+    /// has returned in the meantime.
+    pub(super) fn is_unplaceable(&self, task: &Task) -> bool {
+        !task.status.refusals.is_empty()
+            && (lacks_address(task) || !self.fits(task, self.state.nodes().map(|it| it.id), None))
+    }
+
+    /// Whether one of `nodes` can take the task, now or once the task `without` has stopped.
+    fn fits(
+        &self,
+        task: &Task,
+        nodes: impl IntoIterator<Item = NodeId>,
+        without: Option<&Task>,
+    ) -> bool {
+        let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
+        let tie = tie_of(self.state, task);
+        nodes.into_iter().any(|id| {
+            check_fit(self.state, task, id, without).is_ok()
+                && (!task.needs_network() || in_mesh(id))
+                && tie.as_ref().is_none_or(|tie| tie.nodes.contains(&id))
+        })
     }
 
     /// Whether the task has exited so often that an update which tolerates failures moves on. Exits
@@ -403,6 +419,11 @@ impl<'a> Progress<'a> {
             None => volumes.any(|name| self.state.home_of(slot, name).is_some_and(lost)),
         }
     }
+}
+
+/// Whether the task has no node because one of its networks has no free address.
+fn lacks_address(task: &Task) -> bool {
+    task.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address)
 }
 
 /// A task with a published port, a route or a health check is a server, not a job, so even a clean

@@ -176,7 +176,8 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
 }
 
 /// Creates successors for at most `ahead` slots whose old task is running, and replaces at most
-/// `capacity` old tasks that are not running.
+/// `capacity` old tasks that are not running. An old task that no node can take is replaced at
+/// once.
 fn prepare_successors(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -195,7 +196,7 @@ fn prepare_successors(
             if !is_getting_capacity(inputs, step) && (take(&mut ahead) || is_empty || is_broken) {
                 pass.actions.extend(successor(inputs, step));
             }
-        } else if step.old.iter().all(|old| !old.status.refusals.is_empty())
+        } else if step.old.iter().all(|old| progress.is_unplaceable(old))
             || take(&mut capacity)
             || is_broken
         {

@@ -334,3 +334,32 @@ fn the_delay_does_not_hold_back_a_late_place_of_the_same_batch() {
          = all.0@a/2 all.0@b/2",
     );
 }
+
+#[test]
+fn tasks_whose_node_has_just_become_available_wait_for_their_turn() {
+    let mut world = World::new();
+    for line in ["node a", "pause a", "service web 2 checked", "starting web", "= web.1@- web.2@-"]
+    {
+        step(&mut world, line);
+        world.settle();
+    }
+    // The orchestrator sees both changes before the scheduler has cleared its refusals.
+    step(&mut world, "active a");
+    step(&mut world, "release web run=next");
+    world.settle();
+    step(&mut world, "versions web.1 2");
+    step(&mut world, "versions web.2 1");
+}
+
+#[test]
+fn tasks_that_no_node_can_take_are_all_replaced_at_once() {
+    check(
+        "node a
+         service web 2 checked cpus=100
+         = web.1@- web.2@-
+         starting web
+         release web cpus=1
+         versions web.1 2
+         versions web.2 2",
+    );
+}
