@@ -550,6 +550,38 @@ fn root_mesh_is_checked_and_its_keys_are_changed_on_demand() {
 
 mod ci {
     use super::*;
+    use crate::harness::flow::netd_pid;
+    use nix::sys::signal::{Signal, kill};
+    use nix::unistd::Pid;
+
+    #[test]
+    fn root_a_timeout_while_the_daemon_starts_does_not_disable_the_overlay() {
+        with_cluster(1, 0, async |test| {
+            test.shoal("manager1", "network create -d overlay backend").await;
+            let host = test.cluster_mut().host_mut("manager1").unwrap();
+            host.stop_daemon().await.unwrap();
+            let netd = Pid::from_raw(netd_pid(host));
+            let log = host.log_path();
+            kill(netd, Signal::SIGSTOP).unwrap();
+            let thaw = async {
+                within(Duration::from_secs(60), "the daemon gives up on netd", async || {
+                    let text = std::fs::read_to_string(&log).unwrap();
+                    if text.contains("netd did not respond") { Ok(()) } else { Err(text) }
+                })
+                .await;
+                kill(netd, Signal::SIGCONT).unwrap();
+            };
+            tokio::join!(test.cluster_mut().restart_daemon("manager1"), thaw).0.unwrap();
+            test.wait_ready(1).await;
+            create_idle(test, "client", "backend").await;
+            let client = container_on(test, "manager1", "client").await;
+            within(SOON, "the task resolves its service", async || {
+                let found = look_up(test, "manager1", &client, "tasks.client").await?;
+                if found.is_empty() { Err("no address".to_owned()) } else { Ok(()) }
+            })
+            .await;
+        });
+    }
 
     #[test]
     fn root_lost_host_leaves_names_and_ports_within_seconds() {

@@ -40,6 +40,10 @@ use tokio::time::MissedTickBehavior;
 const ROUTES_PERIOD: Duration = Duration::from_secs(30);
 /// Longest time for one manager to answer a request for addresses.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
+/// How many times the overlay's start must fail before the node runs without it. One failure does
+/// not show that the machine can't run an overlay: the start has timeouts, which also expire if the
+/// machine is paused or overloaded while it boots.
+const START_ATTEMPTS: u32 = 3;
 
 /// Overlay settings from the daemon's command line.
 #[derive(Clone)]
@@ -104,8 +108,7 @@ impl OverlaySettings {
             ingress: handle.clone().map(|overlay| Arc::new(Ingress::new(overlay, proxy))),
             handle,
         };
-        let started = OverlayHandle::start(self.options(place, engine).await).await;
-        let overlay = match started {
+        let overlay = match start_with_retries(self.options(place, engine).await).await {
             Ok(overlay) => overlay,
             Err(err) => {
                 let reason = chain(&err);
@@ -144,6 +147,17 @@ impl OverlaySettings {
             true
         })
     }
+}
+
+/// Starts the overlay. Returns the error of the last of [`START_ATTEMPTS`] attempts.
+async fn start_with_retries(options: OverlayOptions) -> Result<OverlayHandle, OverlayError> {
+    for _ in 1..START_ATTEMPTS {
+        match OverlayHandle::start(options.clone()).await {
+            Ok(overlay) => return Ok(overlay),
+            Err(err) => tracing::warn!(err = %chain(&err), "failed to start the overlay; retrying"),
+        }
+    }
+    OverlayHandle::start(options).await
 }
 
 /// Removes the floating IPs from this machine. A failure is only logged, so that the caller does
